@@ -2,7 +2,8 @@ package authz
 
 import "testing"
 
-// What is not there lets nobody in. What may be there, for all that is known, is enough to deny.
+// TestAbsentAttributes verifies that an absent attribute never satisfies an
+// allow, and that an attribute that might be present is sufficient for a deny.
 func TestAbsentAttributes(t *testing.T) {
 	anyName := &Certificate{Names: AnyName}
 	lacks := func(from MetadataSource) Clause {
@@ -11,7 +12,7 @@ func TestAbsentAttributes(t *testing.T) {
 	for name, c := range map[string]struct {
 		clause         Clause
 		request        Request
-		allows, denies bool // whether a policy of that action matches
+		allows, denies bool // whether an ALLOW or DENY policy matches
 	}{
 		"a certificate, without TLS":        {anyName, Request{}, false, false},
 		"a certificate, of a nameless peer": {anyName, Request{Peer: &Peer{}}, false, true},

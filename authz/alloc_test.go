@@ -9,7 +9,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// The race detector makes sync.Pool drop buffers on purpose, hence the build constraint.
+// TestDecideDoesNotAllocate verifies that Decide allocates no memory. This file
+// is excluded from race builds, because the race detector makes sync.Pool drop
+// buffers on purpose.
 func TestDecideDoesNotAllocate(t *testing.T) {
 	all := allClausesRequest(t)
 	for name, c := range map[string]struct {
@@ -30,7 +32,8 @@ func TestDecideDoesNotAllocate(t *testing.T) {
 	}
 }
 
-// The parts of a certificate do not allocate either.
+// TestCertificateClausesDoNotAllocate verifies that evaluating Certificate and
+// AddressText clauses allocates no memory.
 func TestCertificateClausesDoNotAllocate(t *testing.T) {
 	clauses := []authz.Clause{
 		&authz.Certificate{Names: authz.URINames, Joined: true, Pattern: authz.Exact("a,b")},
@@ -58,7 +61,8 @@ func TestCertificateClausesDoNotAllocate(t *testing.T) {
 	}
 }
 
-// An automaton reads a value that is not ASCII byte by byte, with a reader that is used again.
+// TestNonASCIIRegexMatchDoesNotAllocate verifies that matching a non-ASCII
+// value reuses a pooled reader instead of allocating.
 func TestNonASCIIRegexMatchDoesNotAllocate(t *testing.T) {
 	p := mustRegex(t, "[^/]+")
 	if n := testing.AllocsPerRun(100, func() { p.Match("café") }); n != 0 || !p.Match("café") {

@@ -8,12 +8,15 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 )
 
-// attribute is something of a request that an index looks up: its values are the same whichever policy asks.
+// An attribute identifies a property of a request that an index looks up, such
+// as the path or one header. Its values are the same for every policy.
 type attribute struct {
-	kind           attributeKind
-	name           string      // of the header, in lower case; or the key of the filter state
-	address        Address     // for ofAddress
-	metadataClause *MetadataIs // for ofMetadata: a clause about this value
+	kind    attributeKind
+	name    string  // lowercase header name or filter state key
+	address Address // for attrAddress
+	// metadataClause is, for attrMetadata, a clause that locates the metadata
+	// value.
+	metadataClause *MetadataIs
 }
 
 type attributeKind uint8
@@ -31,48 +34,59 @@ const (
 	attrPort
 )
 
-// The marks before the parts of a SPIFFE identity of Istio: spiffe://<trust domain>/ns/<namespace>/sa/<service account>.
+// These markers precede the namespace and the service account in an Istio
+// SPIFFE identity, spiffe://<trust domain>/ns/<namespace>/sa/<service account>.
 const (
 	namespaceMarker      = "/ns/"
 	serviceAccountMarker = "/sa/"
 )
 
-// maxAttributes bounds the attributes that a set's indexes look up, and so what a cache has room for: 4 KiB. Policies about others,
-// than the 64 that are asked about most often, are left to the plain evaluator. Istio's own attributes are a dozen; the rest are
-// headers and claims.
+// maxAttributes limits the number of attributes that the indexes of a set look
+// up, and therefore the size of an attributeCache (4 KiB). The 64 most
+// frequently tested attributes are indexed, and policies that test only other
+// attributes are evaluated linearly. Istio has about a dozen built-in
+// attributes; the rest are headers and claims.
 const maxAttributes = 64
 
-// values are what an attribute is in one request. There may be many: lines of a header, names of a certificate, elements of a
-// claim.
+// attributeValues holds the values of one attribute in one request. An
+// attribute can have many values, such as the lines of a header, the names in a
+// certificate or the elements of a claim.
 type attributeValues struct {
 	loaded      bool
 	cardinality valueCardinality
 	first       string
-	all         []string // when n is many
+	all         []string // used for multipleValues
 }
 
 type valueCardinality uint8
 
 const (
-	noValue             valueCardinality = iota
-	singleValue                          // first
-	multipleValues                       // all
-	repeatedHeaderValue                  // a header on several lines: first alone when it must certainly match, otherwise not yet gathered
-	ambiguousValue                       // a path with several readings, or none that is known: there is nothing to look up
+	noValue        valueCardinality = iota
+	singleValue                     // the value is in first
+	multipleValues                  // the values are in all
+	// repeatedHeaderValue marks a header with several lines that have not been
+	// collected yet. A certain match needs only the first line.
+	repeatedHeaderValue
+	// ambiguousValue marks a path that has several interpretations or is
+	// unknown, and therefore cannot be looked up.
+	ambiguousValue
 )
 
-// cache keeps the values of one request's attributes, so that each is fetched, and each identity read, once. Caches are reused.
+// An attributeCache holds the attribute values of one request, so that each
+// attribute is fetched, and each identity parsed, only once. Caches are pooled.
 type attributeCache struct {
-	attributes  []attribute // of the set
+	attributes  []attribute // the policy set's indexed attributes
 	values      [maxAttributes]attributeValues
-	valueBuffer []string // of all attributes with many values
+	valueBuffer []string // backs all multi-valued attributes
 }
 
-// maxKept is how much, in values and in bytes, a cache or lines may have room for and still be kept: the usual limit of a request's
-// head.
+// maxPooledCapacity is the largest buffer capacity, in values or in bytes, with
+// which an attributeCache or a headerLineCache is returned to its pool. It
+// equals the usual size limit for request headers.
 const maxPooledCapacity = 64 << 10
 
-// release forgets the request.
+// release clears the request's values and returns c to pool, unless its buffer
+// has grown too large.
 func (c *attributeCache) release(pool *sync.Pool) {
 	if cap(c.valueBuffer) > maxPooledCapacity {
 		return
@@ -83,8 +97,10 @@ func (c *attributeCache) release(pool *sync.Pool) {
 	pool.Put(c)
 }
 
-// of returns the values of an attribute that a clause may have to match, under a reading: when the clause holds, one of them
-// matches. For a header that has to match certainly, on all of its lines, that is the first line.
+// valuesOf returns the values to look up for the attribute with index id under
+// match mode r. If a clause on the attribute matches, then at least one of the
+// returned values matches it. For a repeated header that must match certainly,
+// every line has to match, so the first line is sufficient.
 func (c *attributeCache) valuesOf(e *evaluation, id uint8, r matchMode) *attributeValues {
 	v := &c.values[id]
 	if !v.loaded {
@@ -146,14 +162,17 @@ func (c *attributeCache) load(e *evaluation, a *attribute, v *attributeValues) {
 	}
 }
 
-// end gives v the values gathered since from, each once: a line that is repeated a thousand times is looked up once.
+// finishValues assigns to v the values collected in c.valueBuffer starting at
+// index from. It removes duplicates, so that a header line that is repeated a
+// thousand times is looked up once.
 func (c *attributeCache) finishValues(v *attributeValues, from int) {
 	all := c.valueBuffer[from:]
 	slices.Sort(all)
 	v.all, v.cardinality = slices.Compact(all), multipleValues
 }
 
-// gatherLines gathers the lines of a header and the lines joined with commas: what a clause sees that need only possibly hold.
+// collectHeaderLines stores in v each line of the named header and the
+// comma-joined lines. These are the values that a possible match tests.
 func (c *attributeCache) collectHeaderLines(v *attributeValues, e *evaluation, name string) {
 	from := len(c.valueBuffer)
 	lines, joined := e.repeatedHeaderLines(name)
@@ -161,8 +180,10 @@ func (c *attributeCache) collectHeaderLines(v *attributeValues, e *evaluation, n
 	c.finishValues(v, from)
 }
 
-// gatherMarked gathers the segments that follow a mark: "shop" of spiffe://td/ns/shop/sa/web after /ns/. There is one, in an
-// identity as Istio issues them; whatever else comes, all are found, those that overlap too.
+// collectSegments stores in v the path segments of s that follow marker, such
+// as "shop" for spiffe://td/ns/shop/sa/web and /ns/. An identity issued by
+// Istio has one such segment. For any other input, all occurrences are found,
+// including overlapping ones.
 func (c *attributeCache) collectSegments(v *attributeValues, s, marker string) {
 	at := strings.Index(s, marker)
 	if at < 0 {
@@ -181,8 +202,9 @@ func (c *attributeCache) collectSegments(v *attributeValues, s, marker string) {
 	c.finishValues(v, from)
 }
 
-// segmentAfter takes the segment after a mark that s begins with. The rest begins with the last slash of the mark: another mark
-// may begin there.
+// segmentAfter returns the path segment that follows marker, which must be a
+// prefix of s. The returned rest starts at the marker's trailing slash, because
+// another marker may start there.
 func segmentAfter(s, marker string) (segment, rest string) {
 	rest = s[len(marker)-1:]
 	segment, _, _ = strings.Cut(rest[1:], "/")

@@ -11,14 +11,16 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// state is filter state with the identity of the client.
+// principalState is an [authz.FilterState] that contains only the client's
+// identity.
 type principalState string
 
 func (s principalState) FilterState(key string) (string, bool) {
 	return string(s), key == authz.PeerPrincipal
 }
 
-// headers holds one header, perhaps on several lines.
+// singleHeader is an [authz.Headers] with one header, which may have several
+// values.
 type singleHeader struct {
 	name   string
 	values []string
@@ -44,7 +46,8 @@ func mustCompile(tb testing.TB, action authz.Action, policies ...authz.Policy) *
 	return s
 }
 
-// getOnly is what istiod sends for a policy that allows GET.
+// allowGetSet returns the policy set that istiod sends for a policy that allows
+// only GET.
 func allowGetSet(tb testing.TB) *authz.PolicySet {
 	return mustCompile(tb, authz.Allow, authz.Policy{
 		Name:        "ns[default]-policy[allow-get]-rule[0]",
@@ -53,7 +56,8 @@ func allowGetSet(tb testing.TB) *authz.PolicySet {
 	})
 }
 
-// many is n policies by method, path and principal, of which the last matches request.
+// numberedPolicySet returns a set of n policies that test the method, path and
+// principal. Only the last policy matches sampleRequest.
 func numberedPolicySet(tb testing.TB, n int) *authz.PolicySet {
 	var policies []authz.Policy
 	for i := range n {
@@ -86,7 +90,8 @@ func mustRegex(tb testing.TB, expr string) authz.Pattern {
 	return p
 }
 
-// everything holds one clause of each kind, none of which decides before the others are evaluated.
+// allClausesSet returns a set with one clause of each kind. For
+// allClausesRequest, every clause has to be evaluated.
 func allClausesSet(tb testing.TB) *authz.PolicySet {
 	template, err := authz.ParseTemplate("/service0/*")
 	if err != nil {
@@ -123,7 +128,8 @@ func allClausesRequest(tb testing.TB) *authz.Request {
 	return &r
 }
 
-// One set is asked by many goroutines at once; run with -race.
+// TestDecideConcurrently verifies that many goroutines can use one set
+// concurrently. Run it with -race.
 func TestDecideConcurrently(t *testing.T) {
 	s, r := allClausesSet(t), allClausesRequest(t)
 	var wg sync.WaitGroup

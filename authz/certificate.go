@@ -8,8 +8,9 @@ import (
 	"unsafe"
 )
 
-// certificate tests the names of the peer's certificate. A peer of whom no name is known may have a certificate without
-// names, or none: that there is one is then possible.
+// matchCertificate reports whether the peer's certificate satisfies c. A peer
+// without any known name may have a certificate without names or no certificate
+// at all, so [AnyName] matches such a peer only possibly.
 func (e *evaluation) matchCertificate(c *Certificate, r matchMode) bool {
 	peer := e.request.Peer
 	if peer == nil {
@@ -43,7 +44,9 @@ func (e *evaluation) matchCertificate(c *Certificate, r matchMode) bool {
 	return false
 }
 
-// names returns those of one kind. An empty subject is none; room is where a subject is put, so that it is not allocated.
+// namesOfKind returns the certificate's names of the given kind. An empty
+// subject counts as no name. The subject is returned in scratch to avoid an
+// allocation.
 func (p *Peer) namesOfKind(kind CertificateNames, scratch *[1]string) []string {
 	switch {
 	case kind == URINames:
@@ -57,8 +60,10 @@ func (p *Peer) namesOfKind(kind CertificateNames, scratch *[1]string) []string {
 	return nil
 }
 
-// hostHasName compares a host in lower case with a DNS name from a certificate, of which the first label may hold one "*".
-// As in Envoy, letters are compared without case, and an A-label ("xn--…") holds no wildcard.
+// hostMatchesDNSName reports whether host, which must be lowercase, matches
+// name, a DNS name from a certificate. The first label of name may contain one
+// "*". As in Envoy, the comparison is case-insensitive, and an A-label
+// ("xn--...") cannot contain a wildcard.
 func hostMatchesDNSName(host, name string) bool {
 	if equalFold(name, host) {
 		return true
@@ -77,8 +82,10 @@ func hostMatchesDNSName(host, name string) bool {
 
 func equalFold(v, lower string) bool { return len(v) == len(lower) && equalFoldASCII(v, lower) }
 
-// addressText tests the text of an address or of the destination's port. One that is not known possibly matches. An IPv4 address
-// in IPv6 form is read as it is written, and possibly as IPv4: see within.
+// matchAddressText reports whether the string form of an address or of the
+// destination port satisfies c. An unknown address matches only possibly. An
+// IPv4-mapped IPv6 address is tested as written, and for a possible match also
+// in its IPv4 form; see addressInRange.
 func (e *evaluation) matchAddressText(c *AddressText, r matchMode) bool {
 	if also := e.alternateAddress(c.Of, r); also.IsValid() && e.matchFormattedAddress(also, c, r) {
 		return true
@@ -99,13 +106,15 @@ func (e *evaluation) matchFormattedAddress(addr netip.Addr, c *AddressText, r ma
 		r == possibleMatch && addr.Is4In6() && e.matchAppended(addr.Unmap().AppendTo, &c.Pattern, r)
 }
 
-// text tests what appendText writes, without making a string of it.
+// matchAppended reports whether the bytes that appendText writes match p. It
+// uses a pooled buffer to avoid allocating a string.
 func (e *evaluation) matchAppended(appendText func([]byte) []byte, p *Pattern, r matchMode) bool {
 	buf := e.set.bufferPool.Get().(*[]byte)
 	defer e.set.bufferPool.Put(buf)
 	b := appendText((*buf)[:0])
 	*buf = b
-	// No copy: the test does not keep the string, and the buffer is not written until it goes back to the pool.
+	// Skipping the copy is safe because match does not retain the string, and
+	// the buffer is not modified until it returns to the pool.
 	return p.match(unsafe.String(unsafe.SliceData(b), len(b)), r)
 }
 
@@ -133,7 +142,8 @@ func (e *evaluation) describeCertificate(c *Certificate) Reason {
 	return x
 }
 
-// String names the address in explanations.
+// String returns the name that explanations use for the address, such as
+// "source".
 func (a Address) String() string {
 	return [...]string{
 		SourceIP: "source", DirectRemoteIP: "direct remote", RemoteIP: "remote", DestinationIP: "destination",

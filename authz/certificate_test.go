@@ -5,7 +5,9 @@ import (
 	"testing"
 )
 
-// A name of a certificate may hold one wildcard, in its first label, which stands for any part of that label.
+// TestHostMatchesDNSName verifies that a certificate's DNS name may contain one
+// wildcard in its first label, and that the wildcard matches any part of that
+// label.
 func TestHostMatchesDNSName(t *testing.T) {
 	for _, c := range []struct {
 		host, name string
@@ -19,7 +21,7 @@ func TestHostMatchesDNSName(t *testing.T) {
 		{"abc.example.com", "*c.example.com", true},
 		{"abc.example.com", "a*c.example.com", true},
 		{"abc.example.com", "abc*.example.com", true},
-		{"abc.example.com", "abc*c.example.com", false}, // the two parts may not share a letter
+		{"abc.example.com", "abc*c.example.com", false}, // prefix and suffix must not overlap
 		{"abc.example.com", "a*b.example.com", false},
 		{"abc.example.com", "*b*.example.com", false},
 		{"a.b.example.com", "*.example.com", false},
@@ -69,7 +71,9 @@ func TestAddressIn(t *testing.T) {
 	}
 }
 
-// An IPv4 address in IPv6 form has two readings, wherever it is asked about: as it is written, which is Envoy's, and as IPv4.
+// TestIPv4MappedAddress verifies that every address clause interprets an
+// IPv4-mapped IPv6 address in two ways: as written, like Envoy, and as an IPv4
+// address.
 func TestIPv4MappedAddress(t *testing.T) {
 	mapped := netip.MustParseAddr("::ffff:10.0.0.1")
 	four := []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}
@@ -99,7 +103,8 @@ func TestIPv4MappedAddress(t *testing.T) {
 	}
 }
 
-// What a log rule of an ordered set lets pass, it lets pass like an allow: on certainty.
+// TestOrderedLogRuleRequiresCertainMatch verifies that a Log rule in an ordered
+// set must match certainly, because it allows the request like an Allow rule.
 func TestOrderedLogRuleRequiresCertainMatch(t *testing.T) {
 	unknown := &IP{Of: SourceIP, Range: netip.MustParsePrefix("10.0.0.0/8")}
 	set, err := CompileOrdered([]Rule{{Log, Policy{"log", []Clause{unknown}, []Clause{Always{}}}}})

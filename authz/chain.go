@@ -6,44 +6,60 @@ import (
 	"strings"
 )
 
-// Stage is one authorization filter of a chain.
+// A Stage is one authorization filter of a [Chain].
 type Stage struct {
-	// Shadow is only reported; nil is not evaluated. It comes before Enforced.
+	// Shadow holds policies whose decision is reported but not enforced. It is
+	// evaluated before Enforced. It may be nil.
 	Shadow *PolicySet
-	// Enforced decides; nil enforces nothing.
+	// Enforced holds the policies that decide the request. If it is nil, the
+	// stage enforces nothing.
 	Enforced *PolicySet
-	// Provider is the extension provider that a CUSTOM action hands the decision to, "" for every other action. Then a
-	// request that Shadow matches is asked about: by ext_authz, outside of this package.
+	// Provider names the extension provider to which a CUSTOM action delegates
+	// the decision. It is empty for all other actions. If Provider is set, a
+	// request that matches Shadow must be checked with ext_authz, which is
+	// outside this package.
 	Provider string
 }
 
-// Chain is the stages that a request meets one after the other, in istiod's order: CUSTOM, AUDIT, DENY, ALLOW. It passes
-// when every stage lets it pass. A nil or empty chain enforces nothing. It is safe for concurrent use.
+// A Chain is the sequence of authorization stages that a request passes
+// through, in istiod's order: CUSTOM, AUDIT, DENY, ALLOW. A request is allowed
+// if every stage allows it. A nil or empty Chain enforces nothing. A Chain is
+// safe for concurrent use.
 type Chain []Stage
 
-// Current returns the chain itself: one that never changes. What guards a server takes it where it also takes a watcher of files, whose chain does.
+// Current returns c. It lets a fixed Chain serve as the policy source for
+// packages httpauthz and grpcauthz, which also accept a file watcher whose
+// chain changes.
 func (c Chain) Current() Chain { return c }
 
-// Verdict is what a chain says of a request. The zero Verdict denies.
+// A Verdict is the result of evaluating a [Chain] for a request. The zero
+// Verdict denies.
 type Verdict struct {
-	// Decision is the one that settled it: the first denial, or else the match of the last stage that enforces. Without
-	// such a stage it is Decision{Allowed: true}.
+	// Decision is the first denial or, if there is none, the decision of the
+	// last enforcing stage. If no stage enforces anything, it is
+	// Decision{Allowed: true}.
 	Decision
-	// Stage is the index of the stage that Decision comes from, -1 when nothing is enforced.
+	// Stage is the index of the stage that produced Decision, or -1 if nothing
+	// is enforced.
 	Stage int `json:"stage"`
-	// Custom is the match that hands the request to an extension provider: it passes only if that one agrees as well.
-	// Nil: nobody is asked. Where several providers are asked it is the first; Explain has them all.
+	// Custom is the match that delegates the request to an extension provider,
+	// which must then also allow the request. It is nil if no provider has to
+	// be called. If several providers match, Custom is the first match, and
+	// [Chain.Explain] reports all of them.
 	Custom *Decision `json:"custom,omitempty"`
-	// Audit is the match of an enforced AUDIT (LOG) stage; nil when none matched.
+	// Audit is the match of an enforced AUDIT (LOG) stage, or nil if no AUDIT
+	// policy matched.
 	Audit *Decision `json:"audit,omitempty"`
-	// DryRunDeny and DryRunAllow are the decisions of the dry-run policies on their
-	// own, as in Envoy's shadow counters, or nil if there are none. They never change
-	// the verdict. Use [Chain.DecideAsEnforced] to find out what enforcing them does.
+	// DryRunDeny and DryRunAllow are the decisions of the dry-run policies
+	// evaluated in isolation, as in Envoy's shadow counters. Each is nil if
+	// there are no such policies. They never affect Decision. Use
+	// [Chain.DecideAsEnforced] to find out the effect of enforcing them.
 	DryRunDeny  *Decision `json:"dryRunDeny,omitempty"`
 	DryRunAllow *Decision `json:"dryRunAllow,omitempty"`
 }
 
-// String is the decision as a sentence, and who else has to agree.
+// String returns the decision as a sentence. The sentence also states if an
+// extension provider still has to allow the request.
 func (v Verdict) String() string {
 	if v.Allowed && v.Custom != nil {
 		return v.Decision.String() + ", provided that the extension provider of " + v.Custom.Policy + " allows it"
@@ -51,8 +67,9 @@ func (v Verdict) String() string {
 	return v.Decision.String()
 }
 
-// Decide gives the verdict of the stages in turn. It does not allocate. As in Envoy, a denial ends the evaluation, so
-// dry runs of later stages are then not reported.
+// Decide evaluates the stages in order and returns the result for r. It does
+// not allocate. As in Envoy, a denial ends the evaluation, so the dry-run
+// results of later stages are then not reported.
 func (c Chain) Decide(r *Request) Verdict {
 	v := Verdict{Decision: Decision{Allowed: true}, Stage: -1}
 	for i := range c {
@@ -63,7 +80,8 @@ func (c Chain) Decide(r *Request) Verdict {
 	return v
 }
 
-// pass takes a request through one stage, and reports whether it goes on to the next.
+// applyStage evaluates s, the stage with index i, for r and records the result
+// in v. It reports whether the request continues to the next stage.
 func (v *Verdict) applyStage(i int, s *Stage, r *Request) bool {
 	if s.Shadow != nil {
 		d := s.Shadow.decide(r)
@@ -92,25 +110,31 @@ func (v *Verdict) applyStage(i int, s *Stage, r *Request) bool {
 	return d.Allowed
 }
 
-// ChainExplanation is a verdict with the reasons of every stage that was asked.
+// A ChainExplanation is a [Verdict] together with the explanation of every
+// stage.
 type ChainExplanation struct {
 	Verdict Verdict            `json:"verdict"`
 	Stages  []StageExplanation `json:"stages"`
 }
 
-// StageExplanation is what one stage said. A nil explanation is of a set that is not there.
+// A StageExplanation explains the result of one [Stage]. Shadow or Enforced is
+// nil if the stage has no such policy set.
 type StageExplanation struct {
 	Provider string       `json:"provider,omitempty"`
 	Shadow   *Explanation `json:"shadow,omitempty"`
 	Enforced *Explanation `json:"enforced,omitempty"`
-	// Reached is false for the stages after a denial: they were not asked, and what they would have said stands here.
+	// Reached is false for the stages after a denial. Such a stage does not
+	// contribute to the result, and its explanations show the decision that it
+	// would have made.
 	Reached bool `json:"reached"`
 }
 
-// Explain gives the verdict of Decide with reasons. Stages that the request does not reach are explained too.
+// Explain returns the same result as [Chain.Decide], together with its reasons.
+// It also explains the stages that the request does not reach.
 func (c Chain) Explain(r *Request) ChainExplanation { return c.ExplainTop(r, math.MaxInt) }
 
-// ExplainTop is Explain with the reasons of n policies of each set only, chosen as [PolicySet.ExplainTop] does.
+// ExplainTop is like [Chain.Explain], but explains at most n policies of each
+// set. It selects them as [PolicySet.ExplainTop] does.
 func (c Chain) ExplainTop(r *Request, n int) ChainExplanation {
 	x := ChainExplanation{Verdict: Verdict{Decision: Decision{Allowed: true}, Stage: -1}}
 	reached := true
@@ -132,7 +156,8 @@ func (c Chain) ExplainTop(r *Request, n int) ChainExplanation {
 	return x
 }
 
-// String renders the explanation as lines: the verdict, then each stage with its policies.
+// String formats the explanation as several lines: first the decision, then
+// each stage with its policies.
 func (x ChainExplanation) String() string {
 	var b strings.Builder
 	switch v := &x.Verdict; {
@@ -167,7 +192,7 @@ func (x ChainExplanation) String() string {
 	return b.String()
 }
 
-// indent moves all lines but the first.
+// indentContinuation indents every line of text except the first.
 func indentContinuation(text string) string {
 	return strings.ReplaceAll(strings.TrimSuffix(text, "\n"), "\n", "\n  ") + "\n"
 }

@@ -8,7 +8,9 @@ import (
 	"testing"
 )
 
-// Properties of large sets and of chains of them, so of what an index decides.
+// checkLargeSetProperty runs check with the given number of differently seeded
+// generators, and fails the test if check returns a problem. The generated sets
+// are large enough to be indexed.
 
 func checkLargeSetProperty(t *testing.T, rounds uint64, check func(w largeSetGenerator) string) {
 	t.Helper()
@@ -30,7 +32,8 @@ func (w largeSetGenerator) policies() []Policy {
 	return all
 }
 
-// maybe is a set, or none.
+// optionalSet returns a random policy set with the given action, or nil in one
+// of three cases.
 func (w largeSetGenerator) optionalSet(action Action) *PolicySet {
 	if w.IntN(3) == 0 {
 		return nil
@@ -38,7 +41,8 @@ func (w largeSetGenerator) optionalSet(action Action) *PolicySet {
 	return mustCompileSet(action, w.policies()...)
 }
 
-// chain has every kind of stage that istiod makes: CUSTOM, AUDIT, DENY and ALLOW, the last two with dry runs.
+// chain returns a random chain with the kinds of stages that istiod generates:
+// CUSTOM, AUDIT, DENY and ALLOW. The last two also have dry-run policies.
 func (w largeSetGenerator) chain() Chain {
 	c := Chain{
 		{Shadow: w.optionalSet(Deny), Provider: "p"}, {Enforced: w.optionalSet(Log)},
@@ -92,13 +96,15 @@ func hasPolicy(list []PolicyExplanation, x PolicyExplanation) bool {
 	return slices.ContainsFunc(list, func(y PolicyExplanation) bool { return reflect.DeepEqual(x, y) })
 }
 
-// One more DENY policy never lets more pass; one more ALLOW policy never less, unless it is the first.
+// TestAddingPoliciesToChainIsMonotonic verifies that an additional DENY policy
+// never allows more requests, and that an additional ALLOW policy never allows
+// fewer unless it is the first ALLOW policy.
 func TestAddingPoliciesToChainIsMonotonic(t *testing.T) {
 	first := 0
 	checkLargeSetProperty(t, 500, func(w largeSetGenerator) string {
 		deny, allow, r := w.policies(), w.policies(), w.request()
 		if w.IntN(4) == 0 {
-			allow = nil // which chance makes rarely
+			allow = nil // rarely generated at random
 		}
 		more := Policy{"more", w.clauseList(), w.clauseList()}
 		chain := func(deny, allow []Policy) Chain {
@@ -128,7 +134,8 @@ func TestAddingPoliciesToChainIsMonotonic(t *testing.T) {
 	}
 }
 
-// What is only watched changes no verdict.
+// TestShadowPoliciesDoNotAffectDecision verifies that removing the shadow and
+// AUDIT sets from a chain never changes its decision.
 func TestShadowPoliciesDoNotAffectDecision(t *testing.T) {
 	checkLargeSetProperty(t, 500, func(w largeSetGenerator) string {
 		c, r := w.chain(), w.request()

@@ -6,11 +6,12 @@ import (
 	"slices"
 )
 
-// ranges finds which of many address ranges an address lies in. It is built as prefixes is: sorted, with a link from each range
-// to the smallest other one that it lies in.
+// A cidrTable finds all address ranges that contain a given address. Like a
+// prefixTable, it is a sorted list in which each range links to the smallest
+// other range that contains it.
 type cidrTable struct {
 	prefixes []netip.Prefix
-	parents  []int32 // -1: lies in no other
+	parents  []int32 // -1 if no other range contains this one
 	entries  []indexEntry
 }
 
@@ -34,7 +35,9 @@ func newCIDRTable(entries map[string]indexEntry) *cidrTable {
 	return t
 }
 
-// smallest returns the smallest range that the address lies in, or -1. Its parents are the others.
+// smallestMatch returns the index of the smallest range that contains addr, or
+// -1 if there is none. Following t.parents from that index yields the other
+// ranges that contain addr.
 func (t *cidrTable) smallestMatch(addr netip.Addr) int32 {
 	from, to := 0, len(t.prefixes)
 	for from < to {
@@ -52,14 +55,15 @@ func (t *cidrTable) smallestMatch(addr netip.Addr) int32 {
 	return i
 }
 
-// rangeText packs a range into the text of a key, and rangeOf unpacks it.
+// encodeCIDR encodes p as a string for use in an index key. decodeCIDR reverses
+// it.
 func encodeCIDR(p netip.Prefix) string {
-	text, _ := p.MarshalBinary() // never fails: Compile admits valid ranges only
+	text, _ := p.MarshalBinary() // cannot fail: Compile validates ranges
 	return string(text)
 }
 
 func decodeCIDR(text string) netip.Prefix {
 	var p netip.Prefix
-	_ = p.UnmarshalBinary([]byte(text)) // made by rangeText
+	_ = p.UnmarshalBinary([]byte(text)) // text was produced by encodeCIDR
 	return p
 }

@@ -2,75 +2,90 @@ package authz
 
 import "net/netip"
 
-// Clause is one condition of a policy: a tree of [And], [Or] and [Not] over the attributes below. The set of clauses
-// is closed, so that the evaluator and every index know them all.
+// A Clause is a condition of a policy. Clauses form a tree in which [And], [Or]
+// and [Not] combine tests of request attributes, such as [Header] and [Path].
+// Only this package defines clause types, so the evaluator and the indexes
+// support all of them.
 type Clause interface{ isClause() }
 
-// And holds when all of its clauses hold; an empty And holds.
+// And matches if all of its clauses match. An empty And matches every request.
 type And []Clause
 
-// Or holds when any of its clauses holds; an empty Or does not.
+// Or matches if any of its clauses matches. An empty Or matches no request.
 type Or []Clause
 
-// Not holds when its clause does not.
+// Not matches if its clause does not match.
 type Not struct{ Clause Clause }
 
-// Always holds for every request.
+// Always matches every request.
 type Always struct{}
 
-// Header tests a header or pseudo-header (:method, :authority, :path, :scheme), as
-// envoy.config.route.v3.HeaderMatcher. "host" means :authority. See the package comment for headers with several
-// values, and for the letters of a host.
+// Header tests a header or pseudo-header (:method, :authority, :path, :scheme),
+// like envoy.config.route.v3.HeaderMatcher. The name "host" is an alias for
+// :authority. See the package documentation for how repeated headers and the
+// letter case of hosts are handled.
 type Header struct {
-	Name string // in any case; compared in lower case
+	Name string // case-insensitive
 	Test HeaderTest
-	// Pattern is the test for HeaderMatches.
+	// Pattern is the pattern that the value must match if Test is
+	// [HeaderMatches].
 	Pattern Pattern
-	// From and To bound the test for HeaderInRange: From <= value < To. A value that is not a decimal integer is
-	// in no range.
+	// From and To define the range for [HeaderInRange]: From <= value < To. A
+	// value that is not a decimal integer is outside every range.
 	From, To int64
-	// Present is what HeaderPresent asks for: true for there, false for not there.
+	// Present specifies, for [HeaderPresent], whether the header must be
+	// present (true) or absent (false).
 	Present bool
-	// Invert turns the result of the test around, but a header that is absent still does not match (except by
-	// HeaderPresent). This is Envoy's invert_match; Not also turns the absent case around.
+	// Invert negates the result of the test, like Envoy's invert_match. An
+	// absent header still does not match, unless Test is [HeaderPresent]. To
+	// negate the absent case as well, use [Not].
 	Invert bool
-	// MissingIsEmpty tests an absent header as if it were empty.
+	// MissingIsEmpty causes an absent header to be tested as if its value were
+	// empty.
 	MissingIsEmpty bool
-	// Joined is for Envoy's matcher trees, which see several values joined with commas: to match certainly, the joined value
-	// has to match as well as each of them.
+	// Joined requires, for a certain match of a repeated header, that the
+	// comma-joined value matches in addition to each individual value. It is
+	// meant for Envoy's matcher trees, which see only the joined value.
 	Joined bool
 
-	singleValued  bool     // set by Compile for a pseudo-header, which has one value at most
-	coalesced     bool     // set by Compile: see OneLine
-	foldedPattern *Pattern // set by Compile for a host: see Pattern.anyCase
+	// singleValued is set by Compile for a pseudo-header, which has at most one
+	// value.
+	singleValued bool
+	coalesced    bool // set by Compile; see OneLine
+	// foldedPattern is the case-insensitive form of Pattern. Compile sets it
+	// for host clauses; see Pattern.caseInsensitive.
+	foldedPattern *Pattern
 }
 
-// HeaderTest is the kind of test that a [Header] makes.
+// A HeaderTest is the kind of test that a [Header] clause performs.
 type HeaderTest uint8
 
-// What a [Header] tests.
+// These are the tests that a [Header] clause can perform.
 const (
 	HeaderMatches HeaderTest = iota // the value matches Pattern
-	HeaderPresent                   // the header is present or not, as Present says
-	HeaderInRange                   // the value is an integer from From up to, not including, To
+	HeaderPresent                   // the header's presence equals Present
+	HeaderInRange                   // the value is an integer in [From, To)
 )
 
-// Path tests the path without query and fragment. A connection has no path and does not match.
+// Path tests the request path without its query and fragment. A TCP connection
+// has no path and does not match.
 type Path struct{ Pattern Pattern }
 
-// URITemplate tests the path without query and fragment against a template.
+// URITemplate tests the request path, without its query and fragment, against a
+// [Template].
 type URITemplate struct{ Template Template }
 
-// IP tests that an address lies in a range. For one written in IPv6 form see the package comment.
+// IP tests whether the address selected by Of is in Range. See the package
+// documentation for how IPv4-mapped IPv6 addresses are handled.
 type IP struct {
 	Of    Address
 	Range netip.Prefix
 }
 
-// Address names an address of a request.
+// An Address selects one of the IP addresses of a [Request].
 type Address uint8
 
-// The addresses of a request.
+// These are the addresses that a clause can test.
 const (
 	SourceIP       Address = iota // [Request].SourceIP
 	DirectRemoteIP                // [Request].DirectRemoteIP
@@ -78,70 +93,86 @@ const (
 	DestinationIP                 // the address of [Request].Destination
 )
 
-// DestinationPort tests that From <= port < To.
+// DestinationPort tests whether the destination port is in the range From <=
+// port < To.
 type DestinationPort struct{ From, To uint32 }
 
-// AddressText tests the text of an address, such as "10.0.0.1" or "2001:db8::1". For one written in IPv6 form see the package
-// comment.
+// AddressText tests the string form of an address, such as "10.0.0.1" or
+// "2001:db8::1", against a pattern. See the package documentation for how
+// IPv4-mapped IPv6 addresses are handled.
 type AddressText struct {
 	Of Address
-	// Port tests the port instead, in decimal. Of must be DestinationIP: no other port is known.
+	// Port selects the decimal port number instead of the IP address. If Port
+	// is set, Of must be [DestinationIP], because a Request has no other port.
 	Port    bool
 	Pattern Pattern
 }
 
-// ServerName tests the SNI, which is empty when there was none.
+// ServerName tests the TLS server name (SNI), which is empty if the client sent
+// none.
 type ServerName struct{ Pattern Pattern }
 
-// Authenticated tests the certificate of the TLS peer: one of its URI SANs, else one of its DNS SANs, else its
-// subject matches. A nil Pattern asks only that there is a certificate.
+// Authenticated tests the certificate of the TLS peer. It matches if Pattern
+// matches one of the URI SANs, one of the DNS SANs or the subject, which are
+// tried in that order. A nil Pattern only requires that the peer has a
+// certificate.
 type Authenticated struct{ Pattern *Pattern }
 
-// Certificate tests names in the verified certificate of the TLS peer. Without TLS it does not match.
+// Certificate tests names in the verified certificate of the TLS peer. It does
+// not match a connection without TLS.
 type Certificate struct {
 	Names CertificateNames
-	// Joined tests the names joined with commas, as Envoy's matcher trees do, instead of each of them. The authority that
-	// signed the certificate chose them, so they are one plain value.
+	// Joined tests the comma-joined names, as Envoy's matcher trees do, instead
+	// of each name individually. The joined value is not treated as ambiguous,
+	// because the certificate authority chose the names.
 	Joined bool
-	// Pattern is the test. AnyName has none.
+	// Pattern is the pattern that a name must match. It is ignored if Names is
+	// [AnyName].
 	Pattern Pattern
-	// Host, when not empty, is the test in place of Pattern: a DNS name that is this host's, perhaps by a wildcard in its
-	// first label, such as *.example.com or w*.example.com.
+	// Host, if not empty, is used instead of Pattern. The certificate must then
+	// have a DNS name that is valid for Host. That name may have a wildcard in
+	// its first label, as in *.example.com or w*.example.com.
 	Host string
 }
 
-// CertificateNames says which names of a certificate are meant.
+// CertificateNames selects the names that a [Certificate] clause tests.
 type CertificateNames uint8
 
-// The names of a certificate.
+// These are the kinds of names that a [Certificate] clause can test.
 const (
-	AnyName  CertificateNames = iota // asks only that there is a certificate
+	AnyName  CertificateNames = iota // only requires a certificate
 	URINames                         // [Peer].URISANs
 	DNSNames                         // [Peer].DNSSANs
 	Subject                          // [Peer].Subject
 )
 
-// FilterStateIs tests an object in filter state by its string form. An absent key does not match.
+// FilterStateIs tests the string form of the filter state object stored under
+// Key. It does not match if the key is absent.
 type FilterStateIs struct {
 	Key     string
 	Pattern Pattern
 }
 
-// FilterStateIP tests an address in filter state, with or without a port, against ranges. An absent key does not
-// match, inverted or not.
+// FilterStateIP tests whether the address stored in filter state under Key,
+// with or without a port, is in one of Ranges. It does not match if the key is
+// absent, even if Invert is set.
 type FilterStateIP struct {
 	Key    string
 	Ranges []netip.Prefix
 	Invert bool
 }
 
-// MetadataIs tests a value in metadata, as envoy.type.matcher.v3.MetadataMatcher.
+// MetadataIs tests a metadata value, like
+// envoy.type.matcher.v3.MetadataMatcher.
 type MetadataIs struct {
 	From   MetadataSource
 	Filter string   // the namespace, such as envoy.filters.http.jwt_authn
 	Path   []string // keys into nested structs; at least one
 	Value  ValueTest
-	Invert bool // turns the result around, absent values included; but a connection, which has no route, never matches by RouteMetadata
+	// Invert negates the result, including for absent values. The exception is
+	// a TCP connection, which has no route and therefore never matches a clause
+	// on [RouteMetadata].
+	Invert bool
 }
 
 func (And) isClause()              {}

@@ -2,38 +2,47 @@ package authz
 
 import "strings"
 
-// Action is what a set of policies does with a request that matches one of them.
+// An Action specifies the effect of a policy set on a request that matches one
+// of its policies.
 type Action uint8
 
-// The actions of Envoy's RBAC filter.
+// These are the actions of Envoy's RBAC filter.
 const (
 	Allow Action = iota // a request that matches no policy is denied
 	Deny                // a request that matches no policy is allowed
-	Log                 // nothing is denied; a match asks for the request to be logged
+	Log                 // nothing is denied; a match is to be logged
 )
 
 func (a Action) String() string {
 	return [...]string{Allow: "ALLOW", Deny: "DENY", Log: "LOG"}[a]
 }
 
-// MarshalText writes the action as String does, in JSON too.
+// MarshalText returns the same name as String, so that JSON contains the
+// action's name.
 func (a Action) MarshalText() ([]byte, error) { return []byte(a.String()), nil }
 
-// Decision is a verdict with its evidence. The zero Decision denies.
+// A Decision is the result of evaluating a [PolicySet] for a request, including
+// the policy that matched. The zero Decision denies.
 type Decision struct {
 	Allowed bool   `json:"allowed"`
 	Action  Action `json:"action"`
-	// Policy is the name of the policy that matched, "" when none did: then an Allow set has denied, and a Deny or
-	// Log set has let pass.
+	// Policy is the name of the policy that matched, or empty if none did.
+	// Without a match, an Allow set denies the request, and a Deny or Log set
+	// allows it.
 	Policy string `json:"policy,omitempty"`
-	// Source is the object that the policy's name points to, zero when none matched or the name is not istiod's.
+	// Source identifies the AuthorizationPolicy rule that Policy refers to. It
+	// is zero if no policy matched or if the name does not have istiod's
+	// format.
 	Source Source `json:"source,omitzero"`
-	// Details is the response code details (HTTP) or connection termination details (TCP) of a denial, such as
-	// rbac_access_denied_matched_policy[none]. "" when allowed.
+	// Details holds the response code details (HTTP) or connection termination
+	// details (TCP) of a denial, such as
+	// rbac_access_denied_matched_policy[none]. It is empty if the request is
+	// allowed.
 	Details string `json:"details,omitempty"`
 }
 
-// String is the verdict as a sentence, such as "denied by ns[shop]-policy[no-admin]-rule[0]". It has nothing of the request.
+// String returns the decision as a sentence, such as "denied by
+// ns[shop]-policy[no-admin]-rule[0]". The result contains no request data.
 func (d Decision) String() string {
 	switch {
 	case d.Policy != "" && d.Action == Log:
@@ -48,8 +57,10 @@ func (d Decision) String() string {
 	return "denied: no ALLOW policy matched"
 }
 
-// details renders a denial as Envoy does: white space in the policy's name becomes "_", so that a log line keeps its
-// columns, and a denial for want of a match names "none".
+// denialDetails returns Envoy's response code details for a denial by the named
+// policy. White space in the name is replaced with "_", so that log lines keep
+// their columns. An empty name, which means that no policy matched, becomes
+// "none".
 func denialDetails(policy string) string {
 	if policy == "" {
 		policy = "none"

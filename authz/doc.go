@@ -1,123 +1,189 @@
-// Package authz decides whether a request may pass, and says why: as Envoy does under the policies that istiod sends, without
-// either of them.
+// Package authz decides whether a request is allowed, and explains the
+// decision. It reproduces the decisions that Envoy makes under the policies
+// that istiod sends, but needs neither Envoy nor istiod.
 //
-// It is pure: no I/O, no proxy types, no clock. A front end makes [Policy] values, which are trees of [Clause]: authz/rbac out of
-// Envoy's RBAC protobufs, authz/istio (through those) out of AuthorizationPolicy objects. [Compile] makes a [PolicySet] of them,
-// which never changes; [PolicySet.Decide] gives the verdict.
+// The package does no I/O, uses no proxy types and does not read the clock. A
+// front end builds [Policy] values, which are trees of [Clause] values. Package
+// authz/rbac builds them from Envoy's RBAC protobufs, and package authz/istio
+// generates those protobufs from AuthorizationPolicy objects. [Compile] turns
+// the policies into an immutable [PolicySet], and [PolicySet.Decide] returns
+// the decision for a request.
 //
 //	set, err := authz.Compile(authz.Allow, []authz.Policy{{
 //		Name:        "ns[shop]-policy[read-only]-rule[0]",
-//		Permissions: []authz.Clause{&authz.Header{Name: ":method", Pattern: authz.Exact("GET")}},
+//		Permissions: []authz.Clause{&authz.Header{Name: ":method", Pattern: authz.ExactMatchRBAC("GET")}},
 //		Principals:  []authz.Clause{authz.Always{}},
 //	}})
 //	d := set.Decide(&authz.Request{HTTP: true, Method: "GET", Path: "/"})
-//	// d.Allowed; d.Policy and d.Source, which matched; d.Details, what Envoy logs of a denial
+//	// d.Allowed is the result. d.Policy and d.Source identify the matching policy.
+//	// d.Details is the string that Envoy logs for a denial.
 //
-// [PolicySet.Explain] gives the same verdict with the reasons: of each policy the clauses that kept it from matching, with what
-// they wanted and what there was, and which policy came nearest. [PolicySet.ExplainTop] does so for the few that matter. An
-// [Explanation] prints as text and marshals to JSON; it quotes the request, so treat it as confidential. [PolicySet.Why] is for log lines:
-// the one policy that matters, at a cost that the caller bounds.
+// [PolicySet.Explain] returns the same decision together with its reasons. For
+// each policy it lists the clauses that prevented a match, with the expected
+// and the actual values, and it identifies the policy that was closest to
+// matching. [PolicySet.ExplainTop] does the same for only the most relevant
+// policies. An [Explanation] can be printed or marshaled to JSON. It quotes the
+// request, so treat it as confidential. [PolicySet.Why] is meant for log lines:
+// it explains only the most relevant policy, at a cost that the caller limits.
 //
-// A [Chain] is what a request meets in a waypoint, stage by stage: CUSTOM, AUDIT, DENY, ALLOW. Its [Verdict] has the matches of
-// CUSTOM and AUDIT and the results of dry runs beside the decision. The examples show each of these.
+// A [Chain] holds the authorization stages that a request passes through in a
+// waypoint: CUSTOM, AUDIT, DENY and ALLOW. Its result, a [Verdict], contains
+// the decision, the CUSTOM and AUDIT matches, and the results of dry-run
+// policies. The examples show each of these.
 //
-// # In a Go program
+// # Use in a Go program
 //
-// What stands between a server and a verdict is in packages of their own, so that this one depends on neither HTTP nor gRPC:
+// Server integration is in separate packages, so that this package depends on
+// neither HTTP nor gRPC:
 //
-//   - authz/policyfile makes a Chain of a folder of AuthorizationPolicy objects, and follows the files when they change;
-//   - authz/httpauthz guards a net/http server with it, and authz/grpcauthz a gRPC server;
-//   - authz/authztest tries a table of cases in go test.
+//   - authz/policyfile builds a Chain from a directory of AuthorizationPolicy
+//     objects, and reloads it when the files change.
+//   - authz/httpauthz enforces a Chain in a net/http server, and
+//     authz/grpcauthz does so in a gRPC server.
+//   - authz/authztest runs a table of policy test cases under go test.
 //
-// # What it promises
+// # Guarantees
 //
-// Stability: what is below authz, save for authz/x, follows semantic versioning from v1 on, the JSON of explanations included.
-// Fields and clauses may be added; so write literals of structs with field names, and expect an unknown [Clause] where you
-// switch over them. Text for people (String, the wording of reasons and errors) may change. What is below authz/x may change in
-// any release.
+// Stability: this package and its subpackages, except authz/x, follow semantic
+// versioning from v1 on. That includes the JSON form of explanations. Fields
+// and clause types may be added, so use field names in struct literals, and
+// handle an unknown [Clause] in type switches. Human-readable output (String
+// methods and the wording of reasons and errors) may change. Packages under
+// authz/x may change in any release.
 //
-// Verdicts: Envoy's for the same rules and attributes, apart from the deliberate differences below. A change of a verdict is a
-// bug fix or a breaking change, and is in the release notes either way.
+// Decisions: for the same rules and attributes, the decision is the same as
+// Envoy's, apart from the deliberate differences listed below. A change to a
+// decision is either a bug fix or a breaking change, and appears in the release
+// notes in both cases.
 //
-// Concurrency and lifetime: a PolicySet, a Chain and everything returned may be used by any number of goroutines at once. A set
-// copies what it is compiled from. A Request is only read, and nothing of it is kept when Decide returns, so its strings may then
-// be overwritten; an Explanation has copies. Decide calls the Request's interfaces on its own goroutine, perhaps several times for
-// one name.
+// Concurrency and lifetime: a PolicySet, a Chain and all returned values are
+// safe for concurrent use. A set copies the policies that it is compiled from.
+// Decide only reads the Request and retains no part of it, so the request's
+// strings may be overwritten after Decide returns. An Explanation holds copies.
+// Decide calls the Request's interfaces on the calling goroutine, possibly
+// several times for the same name.
 //
-// Cost: Decide does not allocate, apart from what the Request's own methods allocate, and buffers for attributes with several
-// values until there is one to reuse. It stays below 50 ns for a policy that asks for a method and, where the policies ask for
-// something that can be looked up, below a microsecond for 100,000 of them. See the benchmarks.
+// Cost: Decide does not allocate, except in the Request's own methods and to
+// create buffers for multi-valued attributes, which are then reused. A decision
+// takes less than 50 ns for one policy that tests the method, and less than a
+// microsecond for 100,000 policies if their conditions can be indexed. See the
+// benchmarks.
 //
-// # Traps
+// # Pitfalls
 //
-//   - A nil *PolicySet enforces nothing: it allows. An empty Allow set denies everything. The zero Decision and Verdict deny.
-//   - A Verdict with Custom set is not the last word: somebody else has to agree.
-//   - Request.HTTP is false in the zero Request: that is a TCP connection, which has no method, path or header.
-//   - Request.Path is normalised as Istio's listeners do by default. If your mesh has another pathNormalization, do it yourself (authz/pathnorm)
-//     and set Request.PathNormalized.
-//   - Authority has the port that the client wrote: a policy for shop.example.com does not see shop.example.com:8080.
-//   - An address that is not set is unknown, which denies. It is not "no address".
-//   - Policies of an Allow set are alternatives. To narrow what another one allows takes a Deny set.
+//   - A nil *PolicySet enforces nothing and allows every request. An empty
+//     Allow set denies every request. The zero Decision and the zero Verdict
+//     deny.
+//   - A Verdict with Custom set is not final. The extension provider must also
+//     allow the request.
+//   - Request.HTTP is false in the zero Request. Such a Request describes a TCP
+//     connection, which has no method, path or headers.
+//   - Request.Path is normalized as Istio's listeners do by default. If your
+//     mesh uses a different pathNormalization, normalize the path yourself with
+//     authz/pathnorm and set Request.PathNormalized.
+//   - Request.Authority includes the port that the client sent. A policy for
+//     shop.example.com does not match shop.example.com:8080.
+//   - An address that is not set is treated as unknown, which leads to a
+//     denial. It does not mean "no address".
+//   - The policies of an Allow set are alternatives. To restrict requests that
+//     one of them allows, use a Deny set.
 //
-// # Several policies
+// # Policy order
 //
-// Policies are tried in the byte order of their names, and the first that matches is the one reported: rule[10] before rule[2],
-// ns[foo-bar] before ns[foo]. So does Envoy, whatever order the configuration has them in: its engine keeps them in a std::map
-// by name and stops at the first match (policies_ and checkPolicyMatch in engine_impl.h and .cc below
-// source/extensions/filters/common/rbac; a real Envoy 1.40.0 named the same policies). [CompileOrdered] is for Envoy's matcher
-// trees, where the order is written.
+// Policies are evaluated in the byte order of their names, and the first match
+// is reported. For example, rule[10] precedes rule[2], and ns[foo-bar] precedes
+// ns[foo]. Envoy does the same, regardless of the order in the configuration:
+// its engine stores the policies in a std::map keyed by name and stops at the
+// first match. See policies_ and checkPolicyMatch in engine_impl.h and
+// engine_impl.cc under source/extensions/filters/common/rbac; a real Envoy
+// 1.40.0 reported the same policies. Use [CompileOrdered] for Envoy's matcher
+// trees, in which the order is explicit.
 //
-// # Two readings of an uncertain attribute
+// # Ambiguous attributes
 //
-// Some attributes do not have one plain value: a header sent on two lines, an address that the proxy does not
-// know. A clause over such an attribute has two readings: it certainly holds (every value matches), or it possibly
-// holds (some value matches, or the values joined with commas do). A policy that allows must certainly match; one that denies or logs needs only possibly match;
-// negation swaps the two. So an allow never rests on the friendlier of two header lines, and a deny is never
-// dodged by adding a second one, however deep the negations. Where an attribute has one plain value both
-// readings agree, and the verdict is Envoy's.
+// Some attributes have no single value, such as a header that was sent on two
+// lines or an address that the proxy does not know. A clause on such an
+// attribute can match in two ways. It matches certainly if every value matches.
+// It matches possibly if any value matches, or if the comma-joined values do.
 //
-// # How a large set is decided
+// A policy that allows must match certainly. A policy that denies or logs only
+// needs to match possibly. Negation swaps the two modes. As a result, an allow
+// never depends on the more favorable of two header lines, and a client cannot
+// evade a deny by adding a second line, however deeply negations are nested. If
+// an attribute has a single value, both modes agree and the decision is the
+// same as Envoy's.
 //
-// The evaluator (eval.go) tries one policy after the other, and reads as the semantics do. For a few policies it is also the
-// fastest. From six on an index chooses which ones it tries:
+// # Indexing of large sets
 //
-//   - Keys. Off each policy are read conditions that are necessary for it to match, in a form that can be looked up: "the path is
-//     /a or /b", "the path begins with /api/", "the namespace in the peer's identity is shop". Each is a list of keys, one of
-//     which a request must have. What is below a negation, or asks for something in the middle of a value, is no key.
-//   - Nodes. A node divides policies by their keys. Each policy goes by the condition whose most frequent key is rarest among the
-//     policies there: by path where they all share a principal, by principal where they share a path. Policies under one key, if
-//     many, are divided again by what else they need. A policy without a condition is tried for every request.
-//   - Tables. Exact values are in maps. Beginnings, and ends, are in sorted lists where each text links to the longest one that it
-//     begins with itself, so that one binary search finds all that a value begins with; ranges of addresses likewise. The peer's
-//     identity is divided into namespace and service account once for each request.
-//   - The search keeps the place of the first policy that has matched so far, and leaves each list of candidates where it comes to that
-//     place. Nothing is merged or sorted, and nothing allocated. That no policy matches is found by the same few lookups.
-//   - A search has a limit: when it has taken twice as many steps as there are members, all are tried in turn. So a header on a hundred
-//     lines, each of which leads to the same policies, costs at most a few times what it would without an index.
+// The linear evaluator (eval.go) evaluates one policy after another and
+// directly follows the semantics. It is also the fastest for a few policies.
+// With six or more policies, an index selects the policies to evaluate:
 //
-// A candidate is always tried in full, by the plain evaluator: keys only say whom to try. So an index can be wrong in one way only, by
-// leaving one out, and it has all values that may make a clause hold: each line of a header and the lines joined, where a policy
-// need only possibly match; all ranges, where an address is not known. The random tests and FuzzIndexedIsPlain hold the two
-// against each other.
+//   - Keys. From each policy, the indexer extracts conditions that are
+//     necessary for a match and that can be looked up, such as "the path is /a
+//     or /b", "the path starts with /api/" or "the namespace in the peer's
+//     identity is shop". Each condition is a list of keys, at least one of
+//     which a matching request must have. Negated clauses and substring matches
+//     yield no keys.
+//   - Nodes. A node partitions policies by their keys. Each policy is filed
+//     under the condition whose most frequent key is rarest among the node's
+//     policies: by path if they all share a principal, and by principal if they
+//     share a path. If many policies share a key, they are partitioned again by
+//     their other conditions. A policy without a condition is evaluated for
+//     every request.
+//   - Tables. Exact values are stored in maps. Prefixes and suffixes are stored
+//     in sorted lists in which each string links to the longest other string
+//     that is a prefix of it, so that one binary search finds all prefixes of a
+//     value. Address ranges are stored the same way. The peer's identity is
+//     split into namespace and service account once per request.
+//   - Search. The search tracks the position of the first matching policy found
+//     so far, and stops scanning each candidate list at that position. It does
+//     not merge, sort or allocate. The same few lookups establish that no
+//     policy matches.
+//   - Step limit. Once a search has taken twice as many steps as the index has
+//     members, all members are evaluated in order instead. A header with a
+//     hundred lines that all lead to the same policies therefore costs at most
+//     a few times as much as it would without an index.
 //
-// An Or of ten or more alternatives has an index of its own, of the same make. Six and ten are where lookups begin to cost less than
-// trying (BenchmarkCrossover: two to six policies, four to twelve alternatives, by kind). An index adds 25 to 80 bytes to
-// the 250 to 800 that a policy has (BenchmarkMemory), and is bounded by twice the number of clauses, whatever they share.
+// Keys only select candidates. The linear evaluator always evaluates each
+// candidate in full, so the only possible index error is an omitted candidate.
+// To prevent that, the index looks up every value that can satisfy a clause.
+// For a policy that only needs to match possibly, that means each line of a
+// header and the joined lines, and all ranges if an address is unknown. The
+// randomized tests and FuzzIndexedIsPlain compare the index with the linear
+// evaluator.
+//
+// An Or with ten or more alternatives gets a separate index of the same design.
+// Six and ten are the sizes at which lookups become cheaper than linear
+// evaluation (BenchmarkCrossover measures two to six policies and four to
+// twelve alternatives, depending on the clause type). An index adds 25 to 80
+// bytes to the 250 to 800 bytes of a policy (BenchmarkMemory). It has at most
+// twice as many entries as there are clauses, however the policies share keys.
 //
 // # Differences from Envoy
 //
-//   - Envoy 1.40 matches repeated headers one by one and takes any match, for allowing too. Here an allow needs
-//     all of them to match. A deny also sees the comma-joined value, which Envoy older than CVE-2026-26308 used.
-//     Of the headers that Envoy keeps on one line ([OneLine]) it matches the joined value alone; here an allow needs that
-//     to match as well, and a deny goes by any line too.
-//   - Envoy treats a peer without an IP address as outside every range, so a deny by address lets it through.
-//     Here an unknown address refuses: no allow matches it, every deny does.
-//   - To Envoy an IPv4 address in IPv6 form (::ffff:10.0.0.1), as x-forwarded-for may hold, is in ranges of IPv6 only.
-//     Here it is possibly in those of the IPv4 address too, so that a deny of 10.0.0.0/8 sees it; an allow goes by Envoy's reading.
-//   - Envoy's remote address is the one that x-forwarded-for names, if the proxy is configured to read it. Here a deny by remote
-//     address also sees the peer that sent the header ([Request].AlsoRemoteIP).
-//   - A clause about the host (:authority) with a case-sensitive pattern is one for a deny in any case, since hosts have none: istiod
-//     sent such patterns for request.headers[:authority] before 1.30.8 and 1.31.4. An allow goes by the pattern as it is.
-//   - To Envoy a TLS client without a certificate is authenticated, by the empty name. Here it is nobody: such a
-//     [Request] has no Peer.
+//   - Envoy 1.40 matches the lines of a repeated header individually and
+//     accepts any match, even for an allow. Here an allow requires all lines to
+//     match. A deny also tests the comma-joined value, which Envoy used before
+//     the fix for CVE-2026-26308. For the headers that Envoy coalesces into one
+//     line (see [OneLine]), Envoy tests only the joined value. Here an allow
+//     requires both the joined value and each line to match, and a deny also
+//     matches on any single line.
+//   - Envoy treats a peer without an IP address as outside every range, so a
+//     deny by address does not stop it. Here an unknown address matches no
+//     allow and matches every deny.
+//   - In Envoy, an IPv4-mapped IPv6 address (::ffff:10.0.0.1), which
+//     x-forwarded-for may contain, is only in IPv6 ranges. Here it also
+//     possibly matches the ranges of the IPv4 address, so that a deny of
+//     10.0.0.0/8 applies to it. An allow behaves as in Envoy.
+//   - Envoy takes the remote address from x-forwarded-for if it is configured
+//     to read that header. Here a deny by remote address also tests the peer
+//     that sent the header ([Request].AlsoRemoteIP).
+//   - In a deny, a case-sensitive pattern for the host (:authority) is matched
+//     case-insensitively, because host names are case-insensitive. istiod sent
+//     such patterns for request.headers[:authority] before 1.30.8 and 1.31.4.
+//     An allow uses the pattern as written.
+//   - Envoy treats a TLS client without a certificate as authenticated with an
+//     empty name. Here such a client is unauthenticated, and its [Request] has
+//     no Peer.
 package authz

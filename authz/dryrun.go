@@ -1,14 +1,16 @@
 package authz
 
-// DecideAsEnforced returns the verdict that Decide would give if the dry-run
-// ALLOW and DENY policies were enforced. ALLOW policies add up, so a dry-run
-// ALLOW policy next to an enforced one can only allow more requests. Only the
-// Decision and Stage of the result are set. It does not allocate.
+// DecideAsEnforced returns the result that [Chain.Decide] would return if the
+// dry-run ALLOW and DENY policies were enforced. ALLOW policies are additive,
+// so a dry-run ALLOW policy next to an enforced one can only allow more
+// requests. Only the Decision and Stage of the result are set. DecideAsEnforced
+// does not allocate.
 func (c Chain) DecideAsEnforced(r *Request) Verdict {
 	v := Verdict{Decision: Decision{Allowed: true}, Stage: -1}
 	for i := range c {
 		sets := [2]*PolicySet{c[i].Enforced}
-		if c[i].Provider == "" { // The shadow rules of a CUSTOM stage are not a dry run.
+		// The shadow rules of a CUSTOM stage are not a dry run.
+		if c[i].Provider == "" {
 			sets[1] = c[i].Shadow
 		}
 		var allow *Decision

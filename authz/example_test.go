@@ -51,8 +51,9 @@ func Example() {
 	//     path: expected prefix "/products/", got "/orders/7"
 }
 
-// A server that enforces a folder of AuthorizationPolicy objects, and follows the files. Packages policyfile, httpauthz, grpcauthz and authztest have
-// examples of their own.
+// This example shows a server that enforces a directory of AuthorizationPolicy
+// objects and reloads them when the files change. Packages policyfile,
+// httpauthz, grpcauthz and authztest have more examples.
 func Example_server() {
 	dir, err := os.MkdirTemp("", "policies")
 	if err != nil {
@@ -95,7 +96,8 @@ spec: {rules: [{to: [{operation: {methods: [GET]}}]}]}
 	// 403 Forbidden
 }
 
-// rule is a policy of one permission and one principal, under the name that istiod gives it.
+// namedPolicy returns a policy with one permission and one principal, named in
+// istiod's format.
 func namedPolicy(name string, permission, principal authz.Clause) authz.Policy {
 	return authz.Policy{
 		Name:        "ns[shop]-policy[" + name + "]-rule[0]",
@@ -111,8 +113,10 @@ func compileSet(action authz.Action, policies ...authz.Policy) *authz.PolicySet 
 	return set
 }
 
-// The stages of a waypoint: CUSTOM asks an external authorizer about what its shadow rules match, AUDIT logs, DENY and ALLOW
-// decide, and a dry run tells what it would have decided.
+// This example shows the stages of a waypoint. CUSTOM delegates the requests
+// that match its shadow rules to an external authorizer. AUDIT marks requests
+// for logging, and DENY and ALLOW make the decision. A dry-run policy reports
+// the decision that it would have made.
 func ExampleChain() {
 	anyone := authz.Always{}
 	web := &authz.FilterStateIs{Key: authz.PeerPrincipal, Pattern: authz.Exact("spiffe://cluster.local/ns/shop/sa/web")}
@@ -123,7 +127,8 @@ func ExampleChain() {
 		{Enforced: compileSet(authz.Deny, namedPolicy("no-admin", under("/admin"), anyone))},
 		{
 			Enforced: compileSet(authz.Allow, namedPolicy("from-web", anyone, web)),
-			Shadow:   compileSet(authz.Allow, namedPolicy("products-only", under("/products"), web)), // tried with istio.io/dry-run
+			// Annotated with istio.io/dry-run.
+			Shadow: compileSet(authz.Allow, namedPolicy("products-only", under("/products"), web)),
 		},
 	}
 	r := &authz.Request{HTTP: true, Method: "GET", FilterState: principalState("spiffe://cluster.local/ns/shop/sa/web")}
@@ -148,7 +153,8 @@ func ExampleChain() {
 	//   with the dry run: false
 }
 
-// An explanation prints as text: who decided, and why the others did not.
+// This example prints an explanation, which shows the decision and why each
+// policy did not match.
 func ExampleChain_Explain() {
 	chain := authz.Chain{
 		{
@@ -171,7 +177,8 @@ func ExampleChain_Explain() {
 	//       header :method: expected "GET", got "POST"
 }
 
-// Of a large set only the policy that decided, or those that came near, are worth reading.
+// This example explains only the most relevant policy of a large set, which is
+// the deciding policy or the one closest to matching.
 func ExamplePolicySet_ExplainTop() {
 	var policies []authz.Policy
 	for i := range 10_000 {
@@ -198,7 +205,7 @@ func ExamplePolicySet_ExplainTop() {
 	//   and 9999 more
 }
 
-// An explanation as JSON, for other programs.
+// This example encodes an explanation as JSON for use by other programs.
 func ExampleExplanation() {
 	set := compileSet(authz.Deny, namedPolicy("no-admin", &authz.Path{Pattern: authz.Prefix("/admin")}, authz.Always{}))
 	out := json.NewEncoder(os.Stdout)

@@ -8,49 +8,63 @@ import (
 	"strings"
 )
 
-// Explanation is a verdict with the reason from each policy. It quotes attributes of the request, headers among them,
-// so treat it as confidential as the request itself.
+// An Explanation is a [Decision] together with the reasons why each policy did
+// or did not match. It quotes request attributes, including headers, so it is
+// as confidential as the request itself.
 type Explanation struct {
 	Decision Decision `json:"decision"`
-	// Policies is in the order in which they are tried. All of them are there, also those after the one that decided, save what
-	// ExplainTop leaves out.
+	// Policies lists the policies in evaluation order, including those after
+	// the deciding policy. Only [PolicySet.ExplainTop] omits policies.
 	Policies []PolicyExplanation `json:"policies"`
-	// Omitted is how many policies ExplainTop has left out.
+	// Omitted is the number of policies that [PolicySet.ExplainTop] omitted.
 	Omitted int `json:"omitted,omitempty"`
-	// Nearest is the index in Policies of the one that the request came nearest to: the fewest clauses kept it from matching.
-	// It is -1 when a policy matched, and when there are none, or it is left out.
+	// Nearest is the index in Policies of the policy that was closest to
+	// matching, that is, the one with the fewest failing clauses. It is -1 if a
+	// policy matched, if there are no policies, or if the closest policy was
+	// omitted.
 	Nearest int `json:"nearest"`
-	// Values are the attributes that the policies ask about, as they see them, in the order in which they are asked for.
+	// Values lists the request attributes that the policies test, with the
+	// values that the policies see, in the order in which they are first
+	// tested.
 	Values []Value `json:"values"`
 }
 
-// Value is an attribute of a request as the policies see it: "path" without its query, "header :authority" with its port.
+// A Value is a request attribute as policies see it. For example, "path"
+// excludes the query, and "header :authority" includes the port.
 type Value struct {
 	Attribute string `json:"attribute"`
-	Value     string `json:"value"` // quoted if it is text; or "absent", "unknown"
+	// Value is the attribute's value, quoted if it is a string. It can also be
+	// "absent" or "unknown".
+	Value string `json:"value"`
 }
 
-// PolicyExplanation says whether one policy matched, and why.
+// A PolicyExplanation describes whether one policy matched a request, and why.
 type PolicyExplanation struct {
 	Policy  string `json:"policy"`
 	Source  Source `json:"source,omitzero"`
 	Action  Action `json:"action"`
 	Matched bool   `json:"matched"`
-	// Reasons are what kept it from matching: each of them had to come out otherwise. When it matched, they are what made it
-	// match. A policy that holds for every request has none.
+	// Reasons lists the clauses that prevented a match, all of which would have
+	// to change for the policy to match. If the policy matched, Reasons lists
+	// the clauses that made it match. A policy that matches every request has
+	// no reasons.
 	Reasons []Reason `json:"reasons,omitempty"`
 }
 
-// Reason is one clause with what it asked for and what there was, or a choice of clauses.
+// A Reason describes one clause by its attribute, the expected value and the
+// actual value. If AnyOf is set, the Reason instead describes several
+// alternatives.
 type Reason struct {
 	Attribute string `json:"attribute,omitempty"` // such as "header :method"
 	Wanted    string `json:"wanted,omitempty"`    // such as `"GET" or "HEAD"`
 	Got       string `json:"got,omitempty"`       // such as `"POST"`, or "absent"
-	// AnyOf, when not nil, is in place of the three: it would have been enough that all of one of these came out otherwise.
+	// AnyOf, if non-nil, replaces Attribute, Wanted and Got. It lists
+	// alternatives: satisfying all reasons of any one alternative would have
+	// been sufficient.
 	AnyOf [][]Reason `json:"anyOf,omitempty"`
 }
 
-// String says why a clause did not match.
+// String describes why the clause did not match.
 func (r Reason) String() string {
 	if r.Attribute == "any" {
 		// istiod generates this clause for a policy without rules.
@@ -70,15 +84,17 @@ func (r Reason) String() string {
 	return "one of (" + strings.Join(all, ") or (") + ")"
 }
 
-// hopeless is further than any rule that some request matches.
+// unmatchableDistance is the matchDistance penalty for a rule that can never
+// match. It exceeds the distance of any rule that some request can match.
 const unmatchableDistance = 1 << 20
 
-// distance is how many clauses had to come out otherwise.
+// matchDistance returns the smallest number of clauses in reasons whose result
+// would have to change for the policy to match.
 func matchDistance(reasons []Reason) int {
 	n := 0
 	for _, r := range reasons {
 		if r.AnyOf == nil {
-			if n++; r.Attribute == "any" { // no request can match: whatever else is there comes nearer
+			if n++; r.Attribute == "any" { // no request can match, so rank it last
 				n += unmatchableDistance
 			}
 			continue
@@ -92,12 +108,15 @@ func matchDistance(reasons []Reason) int {
 	return n
 }
 
-// Explain gives the same verdict as Decide, with reasons. It allocates, and goes through all policies.
+// Explain returns the same decision as [PolicySet.Decide], together with its
+// reasons. It allocates, and it evaluates every policy.
 func (s *PolicySet) Explain(r *Request) Explanation { return s.ExplainTop(r, s.Len()) }
 
-// ExplainTop is Explain with the reasons of n policies only: the one that decided, the others that match, then those that the
-// request came nearest to. It still goes through all policies, to find out which are near, but does not keep what it finds: for
-// sets of which nobody would read all.
+// ExplainTop is like [PolicySet.Explain], but explains at most n policies. It
+// selects the deciding policy first, then the other matching policies, then the
+// policies that were closest to matching. It still evaluates every policy in
+// order to rank it, but retains only the selected explanations. Use it for sets
+// that are too large to read in full.
 func (s *PolicySet) ExplainTop(r *Request, n int) Explanation {
 	if s == nil {
 		return Explanation{Decision: Decision{Allowed: true}, Nearest: -1}
@@ -121,7 +140,10 @@ func (s *PolicySet) ExplainTop(r *Request, n int) Explanation {
 	return x
 }
 
-// top chooses policies to explain, in their order. It also says which is the nearest, -1 if the first is one that matches.
+// selectTopPolicies returns the indexes of up to n policies to explain, in
+// ascending order. The argument first is the index of the first matching
+// policy, or len(policies) if none matches. The result nearest is the index of
+// the policy that was closest to matching, or -1 if a policy matched.
 func (e *evaluation) selectTopPolicies(policies []compiledPolicy, first, n int) (top []int, nearest int) {
 	type rankedPolicy struct{ at, distance int }
 	ranked := make([]rankedPolicy, len(policies))
@@ -158,7 +180,8 @@ func (e *evaluation) explainPolicy(p *compiledPolicy) PolicyExplanation {
 	return x
 }
 
-// values lists every attribute that some of the policies ask about, once.
+// testedValues returns the value of each attribute that is tested by the
+// policies whose indexes are in selected. Each attribute is listed once.
 func (e *evaluation) testedValues(policies []compiledPolicy, selected []int) []Value {
 	var all []Value
 	seen := map[string]bool{}
@@ -192,7 +215,7 @@ func (e *evaluation) testedValues(policies []compiledPolicy, selected []int) []V
 	return all
 }
 
-// String renders the explanation as indented lines.
+// String formats the explanation as indented lines.
 func (x Explanation) String() string {
 	if len(x.Policies)+x.Omitted == 0 && x.Decision == (Decision{Allowed: true}) {
 		return "allowed: no policy is enforced\n"

@@ -7,10 +7,12 @@ import (
 	"testing"
 )
 
-// wants asks for the value 1 in a header.
+// headerIsOne returns a clause that requires the named header to have the value
+// "1".
 func headerIsOne(name string) Clause { return &Header{Name: name, Pattern: Exact("1")} }
 
-// wantsAny is a choice of the headers 0 to n-1.
+// anyHeaderIsOne returns an Or of headerIsOne clauses for the headers named "0"
+// to n-1.
 func anyHeaderIsOne(n int) Or {
 	var all Or
 	for i := range n {
@@ -19,7 +21,8 @@ func anyHeaderIsOne(n int) Or {
 	return all
 }
 
-// having is a GET that has what wants asks for.
+// requestWithHeaders returns a GET request in which each named header has the
+// value "1".
 func requestWithHeaders(names ...string) *Request {
 	h := mapHeaders{}
 	for _, name := range names {
@@ -30,7 +33,9 @@ func requestWithHeaders(names ...string) *Request {
 
 func methodIs(name string) Clause { return &Header{Name: ":method", Pattern: Exact(name)} }
 
-// Of a policy that matched, the reasons are what made it match; of another, what has to change.
+// TestExplainPolicyReasons verifies that the reasons of a matching policy are
+// the clauses that made it match, and that the reasons of any other policy are
+// the clauses that would have to change.
 func TestExplainPolicyReasons(t *testing.T) {
 	a, b, c, d := headerIsOne("a"), headerIsOne("b"), headerIsOne("c"), headerIsOne("d")
 	var methods Or
@@ -101,7 +106,7 @@ one of the following:
 		lines := strings.Split(strings.TrimSuffix(mustCompileSet(Allow,
 			policyWith("p", row.clause)).Explain(row.request).String(), "\n"), "\n")
 		got := ""
-		for _, line := range lines[2:] { // after the verdict and the policy
+		for _, line := range lines[2:] { // skip the decision and policy lines
 			got += "\n" + strings.TrimPrefix(line, "    ")
 		}
 		if got != row.want {
@@ -110,7 +115,8 @@ one of the following:
 	}
 }
 
-// The nearest policy is the first of those that the fewest clauses kept from matching. Of a choice the best alternative counts.
+// TestNearestPolicy verifies that the nearest policy is the first one with the
+// fewest failing clauses. An Or counts as its best alternative.
 func TestNearestPolicy(t *testing.T) {
 	a, b, c, d := headerIsOne("a"), headerIsOne("b"), headerIsOne("c"), headerIsOne("d")
 	for _, row := range []struct {
@@ -138,7 +144,9 @@ func TestNearestPolicy(t *testing.T) {
 	}
 }
 
-// ExplainTop keeps the policy that decided, then the others that match, then the nearest, and lists them in the set's order.
+// TestExplainTopSelection verifies that ExplainTop selects the deciding policy,
+// then other matching policies, then the nearest ones, and that it lists them
+// in evaluation order.
 func TestExplainTopSelection(t *testing.T) {
 	s := mustCompileSet(Allow, policyWith("p", headerIsOne("a"), headerIsOne("b")), policyWith("q", headerIsOne("c")),
 		policyWith("r", headerIsOne("d")), policyWith("s", headerIsOne("e")))
@@ -168,7 +176,8 @@ func TestExplainTopSelection(t *testing.T) {
 	}
 }
 
-// Values has each attribute once, wherever a policy asks for it.
+// TestExplanationValues verifies that Values lists each tested attribute once,
+// wherever it appears in a policy.
 func TestExplanationValues(t *testing.T) {
 	var paths Or
 	for i := range minIndexedAlternatives {

@@ -1,6 +1,7 @@
 package authz
 
-// DropIndex takes a set's indexes away: it is decided by the plain evaluator from then on.
+// DropIndex removes all indexes from s, so that s is evaluated linearly from
+// then on.
 func DropIndex(s *PolicySet) {
 	s.index, s.attributes = nil, nil
 	for i := range s.policies {

@@ -6,16 +6,21 @@ import (
 	"strings"
 )
 
-// glob is a sequence of literals with gaps between them: the string begins with the first literal, ends with the last,
-// and has the others between in order. It is what remains of an expression such as .*/ns/shop/.* once read.
-// Positions and gaps are counted in bytes, which are what an expression reads.
+// A glob is a sequence of literals separated by gaps. A string matches if it
+// starts with the first literal, ends with the last, and contains the remaining
+// literals in order. It is the compiled form of a regular expression such as
+// .*/ns/shop/.* that needs no automaton. Positions and gap lengths are in
+// bytes, because expressions match bytes.
 type glob struct {
 	literals []string
-	gaps     []int // gaps[i] is the least length between literals[i] and literals[i+1]
+	// gaps[i] is the minimum number of bytes between literals[i] and
+	// literals[i+1].
+	gaps []int
 }
 
-// match reports whether v, which holds no newline, has the form of the glob. Taking each middle literal at its
-// leftmost place leaves the most room for the rest, so nothing has to be tried twice.
+// match reports whether v, which must not contain a newline, matches the glob.
+// Matching each inner literal at its leftmost position leaves the most input
+// for the remaining literals, so no backtracking is needed.
 func (g *glob) match(v string) bool {
 	if !strings.HasPrefix(v, g.literals[0]) {
 		return false
@@ -39,10 +44,14 @@ func (g *glob) match(v string) bool {
 	return len(v) >= g.gaps[last-1]+len(g.literals[last]) && strings.HasSuffix(v, g.literals[last])
 }
 
-// maxGlobs bounds the alternatives that groups multiply out to. istiod's service account form needs four.
+// maxGlobs limits the number of globs that the groups of one regular expression
+// may expand to. The expression that istiod generates for a service account
+// needs four.
 const maxGlobs = 8
 
-// globsOf reads an expression as globs, or reports that it is of another form. Each of its characters stands for a byte.
+// regexToGlobs converts the regular expression expr to a list of alternative
+// globs. It returns false if expr cannot be expressed as globs. Each character
+// of expr represents one byte.
 func regexToGlobs(expr string) ([]glob, bool) {
 	if g, ok := parseSimpleGlob(expr); ok {
 		return []glob{g}, true
@@ -62,14 +71,16 @@ func regexToGlobs(expr string) ([]glob, bool) {
 	return globs, true
 }
 
-// token is a literal, or a gap of at least min characters.
+// A globToken is either a literal or a gap of at least minLength characters.
 type globToken struct {
 	literal   string
 	isGap     bool
 	minLength int
 }
 
-// alternativesOf lists the token sequences that an expression stands for.
+// expandAlternatives returns the alternative token sequences that are
+// equivalent to re. It returns false if re uses a construct that globs do not
+// support, or if it has more than maxGlobs alternatives.
 func expandAlternatives(re *syntax.Regexp) ([][]globToken, bool) {
 	switch re.Op {
 	case syntax.OpEmptyMatch:
@@ -116,8 +127,10 @@ func expandAlternatives(re *syntax.Regexp) ([][]globToken, bool) {
 	return nil, false
 }
 
-// plainGlob reads an expression of literals and .* without parsing it: the form in which istiod asks for a namespace, of which a
-// set may hold a hundred thousand.
+// parseSimpleGlob converts an expression that consists only of literals and .*
+// to a glob without running the regexp parser. It returns false for any other
+// expression. istiod uses this form to match a namespace, and one set may
+// contain a hundred thousand such expressions.
 func parseSimpleGlob(expr string) (glob, bool) {
 	literals := strings.Split(expr, ".*")
 	for i, literal := range literals {
@@ -125,7 +138,7 @@ func parseSimpleGlob(expr string) (glob, bool) {
 			return glob{}, false
 		}
 		if literal == "" && i > 0 && i < len(literals)-1 {
-			return glob{}, false // two gaps are one: newGlob knows
+			return glob{}, false // leave adjacent gaps to newGlob
 		}
 		literals[i] = runesToBytes(literal)
 	}
@@ -142,7 +155,8 @@ func crossProduct(heads, tails [][]globToken) [][]globToken {
 	return all
 }
 
-// newGlob joins neighbouring literals and neighbouring gaps.
+// newGlob builds a glob from tokens, merging adjacent literals and adjacent
+// gaps.
 func newGlob(tokens []globToken) glob {
 	g := glob{literals: []string{""}}
 	afterGap := false

@@ -2,7 +2,8 @@ package authz
 
 import "strings"
 
-// header tests a header that may have been sent any number of times.
+// matchHeader reports whether the request satisfies h under match mode r. The
+// header may occur any number of times.
 func (e *evaluation) matchHeader(h *Header, r matchMode) bool {
 	first, ok := e.headerLine(h.Name, 0)
 	if h.Test == HeaderPresent {
@@ -10,7 +11,7 @@ func (e *evaluation) matchHeader(h *Header, r matchMode) bool {
 		return (present == h.Present) != h.Invert
 	}
 	if !ok {
-		// first is "" then
+		// first is empty here.
 		return h.MissingIsEmpty && h.matchValue(first, r)
 	}
 	if h.Name == ":path" {
@@ -43,7 +44,8 @@ func (e *evaluation) matchHeader(h *Header, r matchMode) bool {
 	return h.matchValue(joined, r)
 }
 
-// value tests one value.
+// matchValue reports whether the single header value v satisfies h, taking
+// h.Invert into account.
 func (h *Header) matchValue(v string, r matchMode) bool {
 	if h.Invert {
 		return !h.matchUninverted(v, r.negated())
@@ -62,8 +64,9 @@ func (h *Header) matchUninverted(v string, r matchMode) bool {
 	return h.Pattern.match(v, r)
 }
 
-// parseInt64 reads a decimal integer as Envoy's range match does: with an optional sign, and white space around it.
-// Unlike strconv.ParseInt it does not allocate an error for each header that holds none.
+// parseInt64 parses a decimal integer as Envoy's range match does, allowing a
+// sign and surrounding white space. Unlike strconv.ParseInt, it does not
+// allocate an error for a header that is not a number.
 func parseInt64(s string) (int64, bool) {
 	s = strings.Trim(s, " \t\n\v\f\r")
 	negative := false
@@ -73,7 +76,7 @@ func parseInt64(s string) (int64, bool) {
 	if s == "" {
 		return 0, false
 	}
-	const limit = 1 << 63 // the magnitude of the least int64
+	const limit = 1 << 63 // magnitude of the smallest int64
 	var n uint64
 	for i := range len(s) {
 		digit := uint64(s[i] - '0')
@@ -84,7 +87,7 @@ func parseInt64(s string) (int64, bool) {
 	}
 	switch {
 	case negative:
-		return int64(-n), true // wraps to the right value, -1<<63 included
+		return int64(-n), true // wraps correctly, even for -1<<63
 	case n == limit:
 		return 0, false
 	}

@@ -5,23 +5,27 @@ import (
 	"unsafe"
 )
 
-// lines has the headers that a request holds on several lines, each read once: of ten thousand policies each may ask for the same
-// header, and a front end may have to go through all that the client sent to find one line. Reused from request to request.
+// A headerLineCache holds the repeated headers of one request, so that each is
+// read only once. Ten thousand policies may all test the same header, and a
+// [Headers] implementation may have to scan every request header to find one
+// line. Caches are pooled and reused across requests.
 type headerLineCache struct {
 	headers []repeatedHeader
-	values  []string // of all these headers
-	joined  []byte   // likewise
+	values  []string // lines of all cached headers
+	joined  []byte   // joined values of all cached headers
 }
 
-// severalLines is one header: its lines, and its lines joined with commas.
+// A repeatedHeader locates the lines of one header, and their comma-joined
+// value, in a headerLineCache.
 type repeatedHeader struct {
 	name                   string
-	valuesStart, valuesEnd int // in lines.values
-	joinedStart, joinedEnd int // in lines.joined
+	valuesStart, valuesEnd int // range in headerLineCache.values
+	joinedStart, joinedEnd int // range in headerLineCache.joined
 }
 
-// linesOf returns the lines of a header that has several, and what a backend gets that reads them as one list. Both are good until
-// the evaluation ends.
+// repeatedHeaderLines returns the lines of the named repeated header, and the
+// comma-joined value that a backend sees if it reads them as one list. Both
+// results are valid until the evaluation is released.
 func (e *evaluation) repeatedHeaderLines(name string) (values []string, joined string) {
 	if e.headerLines == nil {
 		e.headerLines = e.set.lineCachePool.Get().(*headerLineCache)
@@ -49,12 +53,14 @@ func (e *evaluation) repeatedHeaderLines(name string) (values []string, joined s
 
 func (l *headerLineCache) valuesOf(h *repeatedHeader) (values []string, joined string) {
 	b := l.joined[h.joinedStart:h.joinedEnd]
-	// No copy: the bytes are not written again before release, after which nobody has the string.
+	// Skipping the copy is safe because the bytes are not modified before
+	// release, and the string is not used afterward.
 	return l.values[h.valuesStart:h.valuesEnd], unsafe.String(unsafe.SliceData(b), len(b))
 }
 
-// appendLine appends the i-th line of a header to those joined so far, which begin at b[from]. On the line of a [OneLine] header
-// Envoy leaves out empty values, with their commas.
+// appendLine appends line, the i-th line of a header, to the comma-joined value
+// that starts at b[from]. If oneLine is set, empty values and their commas are
+// omitted, as Envoy does for the headers listed by [OneLine].
 func appendLine(b []byte, from, i int, line string, oneLine bool) []byte {
 	comma := i > 0
 	if oneLine {
@@ -66,7 +72,8 @@ func appendLine(b []byte, from, i int, line string, oneLine bool) []byte {
 	return append(b, line...)
 }
 
-// release ends the evaluation and forgets the request.
+// release ends the evaluation and returns its header buffers to the pool,
+// dropping their references to the request.
 func (e *evaluation) release() {
 	if e.headerLines != nil {
 		e.headerLines.release(&e.set.lineCachePool)

@@ -5,8 +5,9 @@ import (
 	"strings"
 )
 
-// oneLine are the headers of which Envoy 1.40 appends a further line to the first, after a comma, when it reads a request. Of
-// every other header, cookie included, the lines stay apart.
+// coalescedHeaders lists the request headers whose repeated lines Envoy 1.40
+// joins into one comma-separated line. Envoy keeps the lines of all other
+// headers, including cookie, separate.
 var coalescedHeaders = []string{
 	"accept", "accept-encoding", "access-control-request-headers", "access-control-request-method",
 	"access-control-request-private-network", "authentication", "authorization", "cache-control", "content-encoding",
@@ -18,6 +19,8 @@ var coalescedHeaders = []string{
 	"x-forwarded-proto", "x-request-id",
 }
 
-// OneLine reports whether Envoy keeps a header on one line, joined with commas. It matters to what an allow needs of a header
-// that was sent on several: see the package comment.
+// OneLine reports whether Envoy joins repeated lines of the named header into
+// one comma-separated line. For such a header, an allow also requires the
+// joined value to match. See "Differences from Envoy" in the package
+// documentation.
 func OneLine(name string) bool { return slices.Contains(coalescedHeaders, strings.ToLower(name)) }

@@ -2,7 +2,9 @@ package authz
 
 import "testing"
 
-// Envoy keeps some headers on one line. A value of it that Envoy does not see must not allow, and one of the lines denies too.
+// TestCoalescedHeaders covers the headers that Envoy joins into one line. It
+// verifies that an individual line, which Envoy never sees, is not sufficient
+// for an allow but is sufficient for a deny.
 func TestCoalescedHeaders(t *testing.T) {
 	for _, c := range []struct {
 		name           string
@@ -15,7 +17,8 @@ func TestCoalescedHeaders(t *testing.T) {
 		{"x-agent", Exact("a"), []string{"a", "a"}, true, true},
 		{"User-Agent", Prefix("a"), []string{"a", "ab"}, true, true},
 		{"User-Agent", Exact("a,b"), []string{"a", "b"}, false, true},
-		{"User-Agent", Exact("a"), []string{"a", ""}, false, true}, // Envoy sees "a", and would allow
+		// Envoy sees "a", and would allow.
+		{"User-Agent", Exact("a"), []string{"a", ""}, false, true},
 		{"via", Exact("a,b"), []string{"", "a", "", "b", ""}, false, true},
 		{"x-via", Exact("a,b"), []string{"", "a", "b"}, false, false},
 		{"cookie", Exact("a"), []string{"a", "a"}, true, true},

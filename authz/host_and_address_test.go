@@ -6,7 +6,9 @@ import (
 	"testing"
 )
 
-// What a clause about a host or a client's address means depends on what the policy is for: see the package comment.
+// TestHostAndRemoteAddress verifies that clauses on the host and on the remote
+// address match more broadly in a DENY policy than in an ALLOW policy. See
+// "Differences from Envoy" in the package documentation.
 func TestHostAndRemoteAddress(t *testing.T) {
 	host := func(p Pattern) Clause { return &Header{Name: ":authority", Pattern: p} }
 	regex, err := Regex(`(www|admin)\.example`)
@@ -17,9 +19,9 @@ func TestHostAndRemoteAddress(t *testing.T) {
 	for _, c := range []struct {
 		name                  string
 		clause                Clause
-		denied                bool // by a DENY of the clause
-		allowed               bool // by an ALLOW of it
-		notDenied, notAllowed bool // likewise with the clause below Not: denied, allowed
+		denied                bool // by a DENY policy with the clause
+		allowed               bool // by an ALLOW policy with the clause
+		notDenied, notAllowed bool // the same two for the negated clause
 	}{
 		{"another case", host(Exact("admin.example")), true, false, true, false},
 		{"the same case", host(Exact("ADMIN.example")), true, true, false, false},
@@ -33,7 +35,7 @@ func TestHostAndRemoteAddress(t *testing.T) {
 	} {
 		r := &Request{HTTP: true, Method: "GET", Path: "/", Authority: "ADMIN.example",
 			RemoteIP: netip.MustParseAddr("192.0.2.1"), AlsoRemoteIP: netip.MustParseAddr("10.0.0.9")}
-		for _, n := range []int{1, 20} { // the latter has an index
+		for _, n := range []int{1, 20} { // 20 policies are indexed
 			decide := func(a Action, c Clause) bool {
 				policies := []Policy{{Name: "p", Permissions: []Clause{Always{}}, Principals: []Clause{c}}}
 				for i := 1; i < n; i++ {
@@ -59,7 +61,9 @@ func TestHostAndRemoteAddress(t *testing.T) {
 	}
 }
 
-// What an Envoy enforces under old configuration is said letter for letter, with an index and without.
+// TestKeepHostCase verifies that KeepHostCase makes a deny match hosts
+// case-sensitively, as Envoy does with older configuration, both with and
+// without an index.
 func TestKeepHostCase(t *testing.T) {
 	for _, n := range []int{1, 40} {
 		var policies []Policy
@@ -85,10 +89,11 @@ func TestKeepHostCase(t *testing.T) {
 			t.Errorf("%d policies: the host itself passes", n)
 		}
 	}
-	(*PolicySet)(nil).KeepHostCase() // enforces nothing
+	(*PolicySet)(nil).KeepHostCase() // must accept a nil set
 }
 
-// That holds wherever the clause stands in a policy.
+// TestKeepHostCaseInAllClauses verifies that KeepHostCase also applies to host
+// clauses nested in And, Or and Not.
 func TestKeepHostCaseInAllClauses(t *testing.T) {
 	admin, get := &Header{Name: ":authority", Pattern: Exact("admin.example")},
 		&Header{Name: ":method", Pattern: Exact("GET")}
@@ -109,13 +114,16 @@ func TestKeepHostCaseInAllClauses(t *testing.T) {
 	}
 }
 
-// A client that did not have to show an identity may be anybody: what excludes some identities lets it in no more than what asks for one.
+// TestUnknownPeerIdentity verifies that a client that did not have to present
+// an identity is treated as if it could have any identity. It is allowed
+// neither by a policy that requires an identity nor by one that only excludes
+// some.
 func TestUnknownPeerIdentity(t *testing.T) {
 	evil := &FilterStateIs{PeerPrincipal, Prefix("spiffe://cluster.local/ns/evil/")}
 	for _, c := range []struct {
 		action                           Action
 		clause                           Clause
-		allowedAnonymous, allowedUnknown bool // allowed: without an identity in a mesh that asks for one, and where anybody may come without
+		allowedAnonymous, allowedUnknown bool // with PeerUnknown false and true
 	}{
 		{Allow, evil, false, false},
 		{Allow, &Not{evil}, true, false},
@@ -124,7 +132,7 @@ func TestUnknownPeerIdentity(t *testing.T) {
 		{Deny, &Not{evil}, false, false},
 		{Deny, &FilterStateIs{"other", Exact("x")}, true, true},
 	} {
-		for _, n := range []int{1, 30} { // the latter has an index
+		for _, n := range []int{1, 30} { // 30 policies are indexed
 			policies := []Policy{{Name: "p", Permissions: []Clause{Always{}}, Principals: []Clause{c.clause}}}
 			for i := 1; i < n; i++ {
 				policies = append(policies, Policy{

@@ -7,26 +7,34 @@ import (
 	"unsafe"
 )
 
-// When an index pays, as BenchmarkCrossover shows: a lookup costs as much as trying a few policies, so a set of fewer is tried in
-// turn, as is a group that a lookup has led to. An alternative of an Or is cheaper to try than a policy.
+// These thresholds mark the sizes at which an index becomes faster than a
+// linear scan, as measured by BenchmarkCrossover. A lookup costs as much as
+// evaluating a few policies, so smaller sets and smaller groups under one key
+// are scanned linearly. An alternative of an Or is cheaper to evaluate than a
+// policy, so its threshold is higher.
 const (
 	minIndexedPolicies     = 6
 	minIndexedAlternatives = 10
 	maxLinearGroupSize     = 6
 )
 
-// indexer makes the indexes of one set.
+// An indexer builds all indexes of one policy set.
 type indexer struct {
 	minPolicies, minAlternatives int
 
 	extractor *keyExtractor
 	indexes   []*index
-	// reads has, for each list and each of its members, the conditions for it to hold.
-	conditions     [][][]condition
-	attributeSlots []int8 // for each attribute of the reader its place in the set's list, or -1
+	// conditions[i][j] lists the conditions that are necessary for member j of
+	// indexes[i] to match.
+	conditions [][][]condition
+	// attributeSlots maps each of the extractor's attributes to its index in
+	// PolicySet.attributes, or to -1 if the attribute is not indexed.
+	attributeSlots []int8
 }
 
-// buildIndex gives the set an index of its policies, and one to each of their Ors that has many parts.
+// buildIndex builds an index of the set's policies if there are at least
+// minPolicies of them. It also builds an index for every Or that has at least
+// minAlternatives alternatives.
 func (s *PolicySet) buildIndex(minPolicies, minAlternatives int) {
 	b := &indexer{minPolicies: minPolicies, minAlternatives: minAlternatives, extractor: newKeyExtractor()}
 	for i := range s.policies {
@@ -50,7 +58,9 @@ func (s *PolicySet) buildIndex(minPolicies, minAlternatives int) {
 	}
 }
 
-// indexOrs puts an indexedOr in the place of every Or of many parts. The clauses are the set's own, so they may be changed.
+// indexOrs replaces every large Or in c with an indexedOr and returns the
+// result. It modifies c in place, which is safe because the set owns its
+// clauses.
 func (b *indexer) indexOrs(c Clause) Clause {
 	switch c := c.(type) {
 	case And:
@@ -80,7 +90,8 @@ func (b *indexer) addIndex(x *index, n int, read func(i int) []condition) {
 	b.indexes, b.conditions = append(b.indexes, x), append(b.conditions, all)
 }
 
-// chooseAttributes takes the attributes that are asked about most often.
+// chooseAttributes returns the most frequently tested attributes, up to
+// maxAttributes, and records their indexes in b.attributeSlots.
 func (b *indexer) chooseAttributes() []attribute {
 	order := make([]int, len(b.extractor.attributes))
 	for i := range order {
@@ -101,26 +112,30 @@ func (b *indexer) chooseAttributes() []attribute {
 	return chosen
 }
 
-// candidate is a member of a list on its way into a node.
+// A candidate is an index member that is being assigned to a node.
 type candidate struct {
 	position       int32
-	usedConditions uint32 // the conditions that it has been divided by, as a mask
+	usedConditions uint32 // bit mask of conditions already split on
 }
 
-// build fills an index, node by node, the largest groups first. There is a limit to the keys of groups that are divided: as many
-// as all conditions have. So an index has at most twice as many entries as its list has clauses, however members share keys.
+// An indexBuilder fills one index node by node, starting with the largest
+// groups. The number of keys that it spends on splitting groups is limited to
+// the total number of keys in all conditions. An index therefore has at most
+// twice as many entries as its members have clauses, however the members share
+// keys.
 type indexBuilder struct {
 	*index
 	attributeSlots []int8
 	conditions     [][]condition
-	keyCounts      []uint32 // two rows, by the hash of a key: see placesOf
+	keyCounts      []uint32 // two hashed rows; see counterIndexes
 	hashMask       uint32
 	keyBudget      int
-	pendingGroups  []pendingGroup // still to be divided
+	pendingGroups  []pendingGroup // groups that still need splitting
 	memberArena    arena[int32]
 }
 
-// pendingGroup is a list that several keys lead to, and that has to be divided only once.
+// A pendingGroup is a list of members that still has to be split. Several keys
+// can lead to the same list, which is then split only once.
 type pendingGroup struct {
 	entries    []indexEntry
 	candidates []candidate
@@ -165,11 +180,15 @@ func (w *indexBuilder) totalKeys(candidates []candidate) int {
 	return n
 }
 
-// tableSize is a power of two, so that few keys share a count; with more than half a million keys more of them do.
+// countRowSize returns the number of counters per row for the given number of
+// keys. The result is a power of two that is large enough for few keys to share
+// a counter. It is capped, so collisions increase above half a million keys.
 func countRowSize(keys int) int { return 1 << bits.Len(uint(min(2*keys, 1<<20-1))) }
 
-// node divides candidates. Each goes by the condition of which the most frequent key is rarest among them: by path, where they
-// all share one principal, and by principal where they share the path.
+// buildNode returns a node that partitions candidates. Each candidate is filed
+// under the condition whose most frequent key is rarest among the candidates.
+// For example, candidates that share a principal are filed by path, and
+// candidates that share a path are filed by principal.
 func (w *indexBuilder) buildNode(candidates []candidate) *indexNode {
 	w.countKeys(candidates)
 	n := &indexNode{}
@@ -214,7 +233,8 @@ func (w *indexBuilder) buildNode(candidates []candidate) *indexNode {
 		t.setKeys(keys[id])
 		n.tables = append(n.tables, *t)
 	}
-	// By where they begin: what is found early saves the later ones.
+	// Sort the tables by their first member, because an early match lets the
+	// search skip later tables.
 	slices.SortFunc(n.tables, func(a, b lookupTable) int {
 		return cmp.Or(cmp.Compare(a.firstMember, b.firstMember), cmp.Compare(a.attribute, b.attribute),
 			cmp.Compare(a.test, b.test))
@@ -222,7 +242,8 @@ func (w *indexBuilder) buildNode(candidates []candidate) *indexNode {
 	return n
 }
 
-// count counts the keys that candidates may still be divided by.
+// countKeys resets w.keyCounts and counts the keys of all conditions that the
+// candidates have not been split on yet.
 func (w *indexBuilder) countKeys(candidates []candidate) {
 	w.hashMask = uint32(countRowSize(w.totalKeys(candidates))) - 1
 	clear(w.keyCounts[:2*(w.hashMask+1)])
@@ -240,14 +261,16 @@ func (w *indexBuilder) countKeys(candidates []candidate) {
 	}
 }
 
-// placesOf is where a key is counted, once in each row. Other keys may be counted in either place; that a frequent one is in both,
-// and makes a rare one seem frequent, is unlikely enough.
+// counterIndexes returns the two counters for a key with the given hash, one in
+// each row of w.keyCounts. Other keys may share either counter. It is unlikely
+// that a frequent key shares both and so makes a rare key appear frequent.
 func (w *indexBuilder) counterIndexes(hash uint32) (one, two uint32) {
-	const golden = 0x9e3779b1 // 2^32 by the golden ratio: spreads what is close
+	const golden = 0x9e3779b1 // 2^32/golden ratio; spreads close hashes
 	return hash & w.hashMask, w.hashMask + 1 + (hash*golden>>8)&w.hashMask
 }
 
-// rarest returns the condition to divide a candidate by, or -1.
+// rarestCondition returns the index of the condition under which c should be
+// filed, or -1 if c has no usable condition left.
 func (w *indexBuilder) rarestCondition(c candidate) int8 {
 	best, rarest := -1, uint32(0)
 	conditions := w.conditions[c.position]
@@ -260,7 +283,8 @@ func (w *indexBuilder) rarestCondition(c candidate) int8 {
 			continue
 		}
 		if best >= 0 {
-			// Up to what two or three may share, a test that is cheaper to look up is worth more than a key that is rarer.
+			// While at most three members share a key, prefer a cheaper lookup
+			// to a rarer key.
 			const few = maxLinearGroupSize / 2
 			a, b := conditions[i].keys, conditions[best].keys
 			if cmp.Or(
@@ -282,8 +306,9 @@ func firstKeyTest(keys []indexKey) keyTest {
 	return keys[0].test
 }
 
-// mostFrequent is how many candidates share the most frequent key; not ok if one is about an attribute that is not in the set's
-// list.
+// maxKeyFrequency returns the estimated number of candidates that share the
+// most frequent of keys. It returns false if any key refers to an attribute
+// that is not indexed.
 func (w *indexBuilder) maxKeyFrequency(keys []indexKey) (most uint32, ok bool) {
 	for i := range keys {
 		if w.attributeSlots[keys[i].attribute] < 0 {
@@ -304,14 +329,16 @@ func (w *indexBuilder) tableIDOf(k *indexKey) tableID {
 	return tableID{uint8(w.attributeSlots[k.attribute]), k.test}
 }
 
-// insert adds a member, which comes after all that are there.
+// insertMember adds the member at position at to the entry keys[text]. Members
+// must be inserted in ascending order.
 func (w *indexBuilder) insertMember(keys map[string]indexEntry, text string, at int32) {
 	to, ok := keys[text]
 	switch {
 	case !ok:
 		keys[text] = indexEntry(at)
 	case to < 0:
-		if g := &w.groups[^to]; g.members[len(g.members)-1] != at { // a member may have a key twice
+		// A member may have the same key twice.
+		if g := &w.groups[^to]; g.members[len(g.members)-1] != at {
 			g.members = append(g.members, at)
 		}
 	case to != indexEntry(at):
@@ -320,9 +347,11 @@ func (w *indexBuilder) insertMember(keys map[string]indexEntry, text string, at 
 	}
 }
 
-// finishGroups packs small groups, and lists the others to be divided, those with the same members together.
+// finishGroups compacts the member lists of w.groups[from:] and queues the
+// large groups for splitting. Groups with identical members are queued
+// together.
 func (w *indexBuilder) finishGroups(from int, candidates []candidate) {
-	same := map[string]int{} // by members, the place in pending
+	same := map[string]int{} // member list to index in pendingGroups
 	for i := from; i < len(w.groups); i++ {
 		g := &w.groups[i]
 		packed := w.memberArena.alloc(len(g.members))
@@ -344,7 +373,8 @@ func (w *indexBuilder) finishGroups(from int, candidates []candidate) {
 	}
 }
 
-// among takes the candidates of the given places. Both lists are in order.
+// candidatesAt returns the candidates that have the given positions. Both
+// slices must be sorted by position.
 func candidatesAt(candidates []candidate, positions []int32) []candidate {
 	some := make([]candidate, 0, len(positions))
 	for _, at := range positions {
@@ -356,7 +386,8 @@ func candidatesAt(candidates []candidate, positions []int32) []candidate {
 	return some
 }
 
-// finish gives the table the form in which it is searched.
+// setKeys stores keys in the lookup structure that suits the table's kind of
+// test.
 func (t *lookupTable) setKeys(keys map[string]indexEntry) {
 	switch t.test {
 	case keyExact, keyExactFold:

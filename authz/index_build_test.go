@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// numbered is n policies in the order of their numbers.
+// numberedPolicies returns n policies whose names sort in numeric order. Policy
+// i consists of clause(i).
 func numberedPolicies(n int, clause func(i int) Clause) []Policy {
 	var all []Policy
 	for i := range n {
@@ -20,8 +21,10 @@ func headerIs(name string, value int) Clause {
 	return &Header{Name: name, Pattern: Exact(fmt.Sprint(value))}
 }
 
-// Each policy goes by the condition whose most frequent key is rarest. A row has the tables at the root: a header, and its first policy.
-// Keys are counted by their hashes, so with another hash a row may need other values.
+// TestIndexPartitionsByRarestKey verifies that each policy is filed under the
+// condition whose most frequent key is rarest. Each case lists the expected
+// root tables by header name and first policy. Keys are counted by hash, so the
+// cases may need other values if the hash function changes.
 func TestIndexPartitionsByRarestKey(t *testing.T) {
 	begins := func(name string, value int) Clause { return &Header{Name: name, Pattern: Prefix(fmt.Sprint(value))} }
 	for _, c := range []struct {
@@ -79,11 +82,14 @@ func TestIndexPartitionsByRarestKey(t *testing.T) {
 	}
 }
 
-// Up to six policies under one key are tried in turn. More are divided again, by what else they need.
+// TestLargeGroupsAreSplit verifies that up to six policies under one key are
+// evaluated linearly, and that larger groups are split by their other
+// conditions.
 func TestLargeGroupsAreSplit(t *testing.T) {
-	tried := &FilterStateIs{"k", Contains("never")} // asks for filter state each time that its policy is tried
+	tried := &FilterStateIs{"k", Contains("never")} // reads filter state on each evaluation
 	for size, want := range map[int]int{6: 6, 7: 1} {
-		// The first policies share a=0. The others make each value of b more frequent than that.
+		// The first size policies share a=0. The remaining policies make each
+		// value of b more frequent than that key.
 		s := mustCompileSet(Allow, numberedPolicies(size*10, func(i int) Clause {
 			a := i
 			if i < size {
@@ -98,7 +104,8 @@ func TestLargeGroupsAreSplit(t *testing.T) {
 	}
 }
 
-// However policies share keys, an index has at most twice as many entries as they have clauses.
+// TestIndexSizeIsBounded verifies that an index has at most twice as many
+// entries as its policies have clauses, however they share keys.
 func TestIndexSizeIsBounded(t *testing.T) {
 	const policies, headers, values = 500, 4, 3
 	rnd := rand.New(rand.NewPCG(1, 2))
@@ -131,7 +138,8 @@ func TestIndexSizeIsBounded(t *testing.T) {
 	}
 }
 
-// Where there are too many attributes, those are looked up that are asked about most often.
+// TestMostFrequentAttributesAreIndexed verifies that the most frequently tested
+// attributes are indexed if there are more than maxAttributes.
 func TestMostFrequentAttributesAreIndexed(t *testing.T) {
 	s := mustCompileSet(Allow, numberedPolicies(maxAttributes+2, func(i int) Clause {
 		return headerIs(fmt.Sprint(min(i, maxAttributes)), i)
@@ -141,7 +149,8 @@ func TestMostFrequentAttributesAreIndexed(t *testing.T) {
 	}
 }
 
-// An attribute is fetched once for all tables that look it up.
+// TestAttributesAreFetchedOnce verifies that an attribute is fetched only once,
+// even if several tables look it up.
 func TestAttributesAreFetchedOnce(t *testing.T) {
 	s := mustCompileSet(Allow, numberedPolicies(6, func(i int) Clause {
 		return &FilterStateIs{"k", []func(string) Pattern{Exact, Prefix, Suffix}[i%3](fmt.Sprint(i))}

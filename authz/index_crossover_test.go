@@ -6,8 +6,10 @@ import (
 	"testing"
 )
 
-// BenchmarkCrossover compares trying and looking up, for policies and for the parts of an Or: the reason for minPolicies, minParts
-// and maxGroup. The last one matches.
+// BenchmarkCrossover compares linear evaluation with index lookups, for
+// policies and for the alternatives of an Or. In each case only the last member
+// matches. The results justify minIndexedPolicies, minIndexedAlternatives and
+// maxLinearGroupSize.
 func BenchmarkCrossover(b *testing.B) {
 	get := &Header{Name: ":method", Pattern: Exact("GET")}
 	for _, c := range []struct {

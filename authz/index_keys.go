@@ -5,10 +5,12 @@ import (
 	"strings"
 )
 
-// key is a necessary condition in a form that can be looked up: an attribute has a value that passes a test with a text.
+// An indexKey is a requirement on a request that can be looked up in a table:
+// some value of the attribute must pass the test against the key's value. An
+// example is "the path has the prefix /api/".
 type indexKey struct {
 	value     string
-	hash      uint32 // of all the rest
+	hash      uint32 // hash of the other fields
 	attribute uint16
 	test      keyTest
 }
@@ -22,33 +24,37 @@ const (
 	keyPrefixFold
 	keySuffix
 	keySuffixFold
-	keyCIDR // text is a rangeText
-	keyPort // text is two bytes
+	keyCIDR // the value is the result of encodeCIDR
+	keyPort // the value is a two-byte port number
 )
 
-// condition is a list of keys that a request has at least one of, if the clause holds that the condition was read off. No keys
-// at all mean that the clause never holds.
+// A condition is a list of keys extracted from a clause. A request that matches
+// the clause has at least one of the keys. A condition without keys means that
+// the clause never matches.
 type condition struct {
 	keys      []indexKey
-	attribute int32 // the attribute, if all keys are about one; else mixed
+	attribute int32 // common to all keys, or mixedAttributes
 }
 
 const mixedAttributes = -1
 
-// maxConditions bounds what is read off one clause, since an And of Ors could go on for long. Thirty-two fit a mask (see
-// candidate); istiod writes at most one for each field of a rule.
+// maxConditions limits the number of conditions extracted from one clause,
+// because an And of Ors can be arbitrarily long. Thirty-two conditions fit in
+// the bit mask of a candidate. istiod generates at most one condition per field
+// of a rule.
 const maxConditions = 32
 
-// keyReader reads conditions off clauses. Keys and conditions come from two arenas, which go when the index has been built.
+// A keyExtractor extracts index conditions from clauses. It allocates keys and
+// conditions from two arenas, which are discarded once the index is built.
 type keyExtractor struct {
 	attributes       []attribute
 	attributeIndexes map[attributeID]uint16
-	useCounts        []int // keys about each attribute
+	useCounts        []int // number of keys for each attribute
 	keys             arena[indexKey]
 	conditions       arena[condition]
 }
 
-// attributeID is what tells attributes apart.
+// An attributeID is a comparable value that uniquely identifies an attribute.
 type attributeID struct {
 	kind    attributeKind
 	address Address
@@ -59,7 +65,7 @@ func newKeyExtractor() *keyExtractor {
 	return &keyExtractor{attributeIndexes: map[attributeID]uint16{}}
 }
 
-// arena hands out slices that are cut from larger ones.
+// An arena allocates small slices from larger chunks.
 type arena[T any] struct{ free []T }
 
 func (a *arena[T]) alloc(n int) []T {
@@ -91,11 +97,14 @@ func newCondition(keys []indexKey) condition {
 	return condition{keys, attr}
 }
 
-// read returns conditions that are each necessary for the clause to hold, under either reading. None at all: nothing that an
-// index can look up is necessary.
+// extract returns conditions that are each necessary for c to match, in either
+// match mode. An empty result means that c has no requirement that an index can
+// look up.
 //
-// Both readings may share their keys, because cache.of gives for each all values that can make a clause hold under it. What is
-// below a Not is not read: that some value does not match is no condition on a value that an index could find.
+// Both match modes can share the same keys, because attributeCache.valuesOf
+// returns all values that can satisfy a clause in the given mode. Clauses under
+// a Not yield no conditions, because an index cannot look up the fact that a
+// value does not match.
 func (x *keyExtractor) extract(c Clause) []condition {
 	switch c := c.(type) {
 	case And:
@@ -106,13 +115,15 @@ func (x *keyExtractor) extract(c Clause) []condition {
 		return x.extract(c.Or)
 	case *Header:
 		if c.Test != HeaderMatches || c.Invert || c.MissingIsEmpty && c.Pattern.Match("") {
-			return nil // the last: a header that is absent, and has no value to look up, matches
+			// With MissingIsEmpty, an absent header can match but has no value
+			// to look up.
+			return nil
 		}
 		name := c.Name
-		if name == "host" { // as evaluation.lineOf has it
+		if name == "host" { // as in evaluation.headerLine
 			name = ":authority"
 		}
-		if c.foldedPattern != nil { // what it needs is needed under both readings
+		if c.foldedPattern != nil { // its keys are necessary in both modes
 			return x.extractPattern(attribute{kind: attrHeader, name: name}, c.foldedPattern)
 		}
 		return x.extractPattern(attribute{kind: attrHeader, name: name}, &c.Pattern)
@@ -150,7 +161,8 @@ func (x *keyExtractor) extract(c Clause) []condition {
 	return nil
 }
 
-// and: what is necessary for a part is necessary for the whole.
+// extractAnd returns the conditions for an And of parts. A condition that is
+// necessary for any part is necessary for the whole.
 func (x *keyExtractor) extractAnd(parts []Clause) []condition {
 	var all []condition
 	for _, part := range parts {
@@ -158,14 +170,17 @@ func (x *keyExtractor) extractAnd(parts []Clause) []condition {
 		if all == nil {
 			all = some
 		} else if len(some) > 0 {
-			all = append(all, some...) // copies: the arena's slices are full
+			all = append(all, some...) // copies, as arena slices are full
 		}
 	}
 	return all[:min(len(all), maxConditions)]
 }
 
-// or: one condition of each part, put together, is necessary for the whole. There are as many as there are attributes that every
-// part says something about, so that a choice between GET of /a and POST of /b can be looked up by method and by path.
+// extractOr returns the conditions for an Or of n alternatives, where part(i)
+// returns the conditions of alternative i. The union of one condition from each
+// alternative is necessary for the whole. The result has one such union for
+// each attribute that every alternative constrains. For example, "GET /a or
+// POST /b" can be looked up both by method and by path.
 func (x *keyExtractor) extractOr(n int, part func(i int) []condition) []condition {
 	if n == 0 {
 		return x.singleCondition(nil)
@@ -205,8 +220,10 @@ func hasConditionOn(conditions []condition, attr int32) bool {
 	return false
 }
 
-// union puts together the best condition of each part, of those on one attribute, or of all if on is mixed. A part that never
-// holds adds nothing.
+// union merges the most selective condition of each part into one condition. It
+// considers only conditions on the attribute attr, or all conditions if attr is
+// mixedAttributes. A part that never matches contributes no keys. union returns
+// false if some part has no suitable condition.
 func (x *keyExtractor) union(parts [][]condition, attr int32) (condition, bool) {
 	chosen := make([]*condition, len(parts))
 	n := 0
@@ -232,7 +249,8 @@ func (x *keyExtractor) union(parts [][]condition, attr int32) (condition, bool) 
 	return newCondition(compactKeys(keys)), true
 }
 
-// withoutRepeats drops a key that is the same as the one before: what the forms of one expression have in common.
+// compactKeys removes consecutive duplicate keys, which occur when the globs of
+// one regular expression share a key.
 func compactKeys(keys []indexKey) []indexKey {
 	distinct := keys[:0]
 	for i := range keys {
@@ -243,8 +261,9 @@ func compactKeys(keys []indexKey) []indexKey {
 	return distinct
 }
 
-// rank orders conditions by what they are likely to tell apart, the least first: identities and paths before namespaces, those
-// before beginnings and ends, those before methods and ports.
+// selectivityRank estimates how well c distinguishes between requests; a lower
+// rank is more selective. Exact identities and paths rank first, followed by
+// namespaces, then prefixes and suffixes, then ports and methods.
 func (x *keyExtractor) selectivityRank(c *condition) int {
 	worst := 0
 	for i := range c.keys {
@@ -264,13 +283,14 @@ func (x *keyExtractor) selectivityRank(c *condition) int {
 	return worst
 }
 
-// key makes one condition of one key.
+// keyCondition returns one condition with a single key for attribute a. It
+// returns nil if a is new and the extractor already has too many attributes.
 func (x *keyExtractor) keyCondition(a attribute, test keyTest, text string) []condition {
 	id := attributeID{a.kind, a.address, a.name}
 	n, ok := x.attributeIndexes[id]
 	if !ok {
 		if len(x.attributes) > 1<<15 {
-			return nil // more than are looked up by far
+			return nil // far more than are ever indexed
 		}
 		n = uint16(len(x.attributes))
 		x.attributeIndexes[id] = n
@@ -282,7 +302,9 @@ func (x *keyExtractor) keyCondition(a attribute, test keyTest, text string) []co
 	return x.singleCondition(keys)
 }
 
-// hashOf is FNV-1a. It serves to count keys, where two that collide only seem more frequent than they are.
+// hashKey returns a seeded FNV-1a hash of text. The hash is used only to count
+// keys, so a collision merely makes two keys appear more frequent than they
+// are.
 func hashKey(text string, seed uint32) uint32 {
 	h := 2166136261 ^ seed
 	for i := range len(text) {
@@ -315,7 +337,9 @@ func (x *keyExtractor) extractPattern(a attribute, p *Pattern) []condition {
 	return nil
 }
 
-// textKey makes no condition of an empty text, which every value begins and ends with.
+// affixCondition is like keyCondition for a prefix or suffix test. It returns
+// no condition if text is empty, because every value has the empty prefix and
+// suffix.
 func (x *keyExtractor) affixCondition(a attribute, test keyTest, text string) []condition {
 	if text == "" {
 		return nil
@@ -323,11 +347,13 @@ func (x *keyExtractor) affixCondition(a attribute, test keyTest, text string) []
 	return x.keyCondition(a, test, text)
 }
 
-// glob reads off how a value begins and ends, and the namespace and service account in it: istiod asks for those with
-// .*/ns/shop/.* and spiffe://.+/ns/shop/(.+/|)sa/web(/.+)?.
+// extractGlob returns conditions for the prefix and suffix of g, and for the
+// namespace and service account that g requires in an identity. istiod matches
+// these with .*/ns/shop/.* and spiffe://.+/ns/shop/(.+/|)sa/web(/.+)?.
 //
-// Only filter state is looked at for these two. Its values come from certificates; a path, which anyone may write, could hold
-// /ns/ ten thousand times.
+// Namespace and service account keys are extracted only for filter state, whose
+// values are taken from certificates. A path is controlled by the client and
+// could contain /ns/ ten thousand times.
 func (x *keyExtractor) extractGlob(a attribute, g *glob) []condition {
 	last := len(g.literals) - 1
 	if last == 0 {
@@ -351,7 +377,10 @@ func (x *keyExtractor) extractGlob(a attribute, g *glob) []condition {
 	return all
 }
 
-// markedIn finds a whole segment after a mark in a literal: one that ends with a slash, or with the value.
+// findMarkedSegment returns the first complete path segment that follows marker
+// in literal. A segment is complete if a slash follows it, or if endsValue
+// reports that literal is the end of the value. It returns false if there is no
+// such segment.
 func findMarkedSegment(literal, marker string, endsValue bool) (string, bool) {
 	for at := strings.Index(literal, marker); at >= 0; {
 		segment, rest := segmentAfter(literal[at:], marker)
@@ -369,11 +398,14 @@ func (x *keyExtractor) extractTemplate(t *Template) []condition {
 	if len(t.leadingParts) == 1 && !t.hasMultiWildcard && t.suffix == "" {
 		return x.keyCondition(a, keyExact, t.leadingParts[0])
 	}
-	return append(x.affixCondition(a, keyPrefix, t.leadingParts[0]), x.affixCondition(a, keySuffix, t.suffix)...) // the head begins with a slash, always
+	// t.head always starts with a slash.
+	return append(x.affixCondition(a, keyPrefix, t.leadingParts[0]), x.affixCondition(a, keySuffix, t.suffix)...)
 }
 
-// value reads a test of a metadata value. The attribute has a string for its value, or the strings of a list, so a test of an
-// element of a list in a list has no key.
+// extractValueTest returns the conditions for t, a test on the metadata value
+// that m selects. The attribute's values are a string or the strings of a
+// top-level list, so a test on an element of a nested list yields no key. The
+// argument top is false once t is inside a list test.
 func (x *keyExtractor) extractValueTest(m *MetadataIs, t ValueTest, top bool) []condition {
 	switch t := t.(type) {
 	case *ValueString:
@@ -390,7 +422,8 @@ func (x *keyExtractor) extractValueTest(m *MetadataIs, t ValueTest, top bool) []
 	return nil
 }
 
-// metadataName tells values of metadata apart.
+// metadataName returns a name that uniquely identifies the filter and path of
+// the metadata value that m tests.
 func metadataName(m *MetadataIs) string {
 	name := strconv.AppendQuote(nil, m.Filter)
 	for _, part := range m.Path {

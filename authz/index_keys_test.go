@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// needs says what an index reads off a clause: conditions with "; " between them, each of which is keys with " or " between them.
+// formatConditions returns the index conditions extracted from c as a string.
+// Conditions are separated by "; ", and the keys of one condition by " or ".
 func formatConditions(t *testing.T, c Clause) string {
 	t.Helper()
 	c, err := simplify(c)
@@ -51,7 +52,9 @@ func formatConditions(t *testing.T, c Clause) string {
 	return strings.Join(all, "; ")
 }
 
-// What a request needs to match a clause, as far as it can be looked up. "~" is without case; "" is a clause that is tried for every request.
+// TestKeyExtraction verifies the index conditions that are extracted from each
+// kind of clause. In the expected strings, "~" marks a case-insensitive test.
+// An empty string means that the clause is evaluated for every request.
 func TestKeyExtraction(t *testing.T) {
 	a := Exact("a")
 	path := func(s string) Clause { return &Path{Exact(s)} }
@@ -97,7 +100,8 @@ func TestKeyExtraction(t *testing.T) {
 		{claimClause(ValueAnyOf{&ValueString{a}, &ValueListHas{&ValueString{a}}}), `metadata "f" "k" is a`},
 		{claimClause(&ValueListHas{&ValueListHas{&ValueString{a}}}), ""},
 
-		// Of an expression: how it begins and ends, and whole segments of an identity.
+		// A regular expression yields its prefix, its suffix and complete
+		// segments of an identity.
 		{id("a"), "state is a"},
 		{id("a[bc]"), "state begins a"},
 		{id("a.*b"), "state begins a; state ends b"},
@@ -108,7 +112,9 @@ func TestKeyExtraction(t *testing.T) {
 		{id("spiffe://.+/ns/shop/sa/web(/.+)?"), "state begins spiffe://; namespace is shop; account is web"},
 		{&Path{mustRegex(t, ".*/ns/shop/.*")}, ""},
 
-		// Of an And: all. Of an Or: each attribute that all parts are about, or else the most telling of each part.
+		// An And yields the conditions of all parts. An Or yields one condition
+		// for each attribute that all parts test, or else the union of each
+		// part's most selective condition.
 		{And{path("/a"), &Not{port}, ten}, "path is /a; address in 10.0.0.0/8"},
 		{Or{}, "never"},
 		{Or{path("/a"), &Not{port}}, ""},
@@ -140,7 +146,8 @@ func TestKeyExtraction(t *testing.T) {
 	}
 }
 
-// A set has an index from six policies on, an Or from ten alternatives on, wherever it stands.
+// TestIndexSizeThresholds verifies that a set is indexed from six policies on,
+// and that an Or at any depth is indexed from ten alternatives on.
 func TestIndexSizeThresholds(t *testing.T) {
 	var policies []Policy
 	for i := range 6 {
@@ -168,7 +175,8 @@ func TestIndexSizeThresholds(t *testing.T) {
 	}
 }
 
-// A key names its attribute in 16 bits. Long before these run out, further attributes get no keys.
+// TestTooManyAttributesForKeys verifies that new attributes stop yielding keys
+// well before the 16-bit attribute number in a key can overflow.
 func TestTooManyAttributesForKeys(t *testing.T) {
 	x := newKeyExtractor()
 	x.attributes, x.useCounts = make([]attribute, 1<<15), make([]int, 1<<15)

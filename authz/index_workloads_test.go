@@ -13,11 +13,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// A shape is a kind of large set: what its policies share and what tells them apart. Most are the worst for some simpler index.
+// A workload describes a kind of large policy set by the attributes that its
+// policies share and those in which they differ. Most workloads are the worst
+// case for some simpler index design.
 type workload struct {
 	name   string
 	action authz.Action
-	// rule is policy i of n. The one before the last is the only one that matches the request, unless none does.
+	// rule returns the clauses of policy i of n. Policy n-1 is the only one
+	// that matches the request, unless expectNoMatch is set.
 	rule          func(tb testing.TB, i, n int) (permission, principal authz.Clause)
 	request       func(n int) *authz.Request
 	expectNoMatch bool
@@ -68,7 +71,8 @@ func newGetRequest(path, identity string) *authz.Request {
 	}
 }
 
-// side is how many of each of two attributes make n pairs.
+// ceilSqrt returns the square root of n, rounded up. That many values for each
+// of two attributes yield at least n pairs.
 func ceilSqrt(n int) int {
 	s := 1
 	for s*s < n {
@@ -80,13 +84,15 @@ func ceilSqrt(n int) int {
 func allWorkloads() []workload {
 	web := "/ns/shop/sa/web"
 	all := []workload{
-		{name: "design", rule: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) { // method, path, principal
+		// Method, path, principal.
+		{name: "design", rule: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
 			return authz.And{getMethodClause(), pathPrefixClause("/service%d/", i)},
 				principalClause("/ns/shop/sa/client%d", i)
 		}, request: func(n int) *authz.Request {
 			return newGetRequest(fmt.Sprintf("/service%d/items?x=1", n-1), fmt.Sprintf("/ns/shop/sa/client%d", n-1))
 		}},
-		{name: "principals-and-paths", rule: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) { // ten paths for each principal
+		// Ten paths for each principal.
+		{name: "principals-and-paths", rule: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
 			return exactPathClause("/service%d/%d", i/10, i%10), principalClause("/ns/shop/sa/client%d", i/10)
 		}, request: func(n int) *authz.Request {
 			return newGetRequest(fmt.Sprintf("/service%d/%d", (n-1)/10, (n-1)%10),
@@ -100,7 +106,8 @@ func allWorkloads() []workload {
 		}, request: func(n int) *authz.Request {
 			return newGetRequest("/service", fmt.Sprintf("/ns/shop/sa/client%d", n-1))
 		}},
-		{name: "pairs", rule: func(_ testing.TB, i, n int) (authz.Clause, authz.Clause) { // each of both is shared by many
+		// Many policies share each path and client.
+		{name: "pairs", rule: func(_ testing.TB, i, n int) (authz.Clause, authz.Clause) {
 			return exactPathClause("/service/%d", i%ceilSqrt(n)), principalClause("/ns/shop/sa/client%d", i/ceilSqrt(n))
 		}, request: func(n int) *authz.Request {
 			return newGetRequest(fmt.Sprintf("/service/%d", (n-1)%ceilSqrt(n)),
@@ -183,7 +190,8 @@ func allWorkloads() []workload {
 			return r
 		}},
 		{name: "repeated-header-elsewhere", action: authz.Deny,
-			rule: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) { // about another attribute
+			// Most policies test another attribute.
+			rule: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
 				if i == 0 {
 					return getMethodClause(), &authz.Header{Name: "x-user", Pattern: authz.Exact("root")}
 				}
@@ -193,7 +201,8 @@ func allWorkloads() []workload {
 				r.Headers = &singleHeader{"x-user", strings.Split(strings.Repeat("x", 20), "")}
 				return r
 			}},
-		{name: "many-values", rule: func(_ testing.TB, i, n int) (authz.Clause, authz.Clause) { // the same hundred principals everywhere
+		// All policies list the same 100 principals.
+		{name: "many-values", rule: func(_ testing.TB, i, n int) (authz.Clause, authz.Clause) {
 			var or authz.Or
 			for j := range min(n, 100) {
 				or = append(or, principalClause("/ns/shop/sa/client%d", j))
@@ -221,7 +230,7 @@ func allWorkloads() []workload {
 	return all
 }
 
-// policies are n policies of the shape, in the order of their names.
+// policies returns n policies of the workload, sorted by name.
 func (s *workload) policies(tb testing.TB, n int) []authz.Policy {
 	all := make([]authz.Policy, n)
 	for i := range all {
@@ -234,7 +243,8 @@ func (s *workload) policies(tb testing.TB, n int) []authz.Policy {
 	return all
 }
 
-// asked counts what a decision asks of a request's interfaces.
+// An accessCounter counts the calls that a decision makes to a request's
+// Headers, FilterState and Metadata.
 type accessCounter struct {
 	request *authz.Request
 	count   int
@@ -263,8 +273,9 @@ func (a *accessCounter) Metadata(from authz.MetadataSource, filter string) *stru
 	return a.request.Metadata.Metadata(from, filter)
 }
 
-// However many policies there are, and whatever they share, a decision tries a few of them. This counts work; the time that it
-// takes is for benchmarks.
+// TestIndexEvaluatesFewPolicies verifies that a decision evaluates only a few
+// policies, regardless of how many there are and which keys they share. It
+// counts attribute accesses; the benchmarks measure time.
 func TestIndexEvaluatesFewPolicies(t *testing.T) {
 	const n = 2_000
 	for _, s := range allWorkloads() {
@@ -279,7 +290,8 @@ func TestIndexEvaluatesFewPolicies(t *testing.T) {
 		}
 		counted, a := withAccessCounter(r)
 		set.Decide(counted)
-		// A few attributes, each fetched once, and a few policies that ask for theirs. A header of 21 lines is read some times over.
+		// The index fetches a few attributes once each, and a few candidate
+		// policies fetch theirs. A header with 21 lines is read several times.
 		limit := 10
 		if strings.HasPrefix(s.name, "repeated-header") {
 			limit = 200
@@ -294,7 +306,8 @@ func TestIndexEvaluatesFewPolicies(t *testing.T) {
 	}
 }
 
-// One index serves many goroutines, and what they keep for the next request is not mixed up; run with -race.
+// TestConcurrentIndexLookups verifies that many goroutines can use one index
+// concurrently without mixing up pooled state. Run it with -race.
 func TestConcurrentIndexLookups(t *testing.T) {
 	const n = 200
 	for _, s := range allWorkloads() {
@@ -336,7 +349,8 @@ func BenchmarkWorkloads(b *testing.B) {
 	}
 }
 
-// BenchmarkManyAlternatives is one policy with an Or of 10,000: the last of them matches, or none does.
+// BenchmarkManyAlternatives measures one policy with an Or of 10,000
+// alternatives, where either the last alternative or none matches.
 func BenchmarkManyAlternatives(b *testing.B) {
 	const n = 10_000
 	for _, name := range []string{"one-path", "prefixes", "hosts", "cidrs", "namespaces"} {
@@ -369,7 +383,8 @@ func BenchmarkManyAlternatives(b *testing.B) {
 	}
 }
 
-// BenchmarkMemory reports what a set of 100,000 policies takes per policy, and how much of it is the index.
+// BenchmarkMemory reports the memory per policy of a set of 100,000 policies,
+// and how much of it the index uses.
 func BenchmarkMemory(b *testing.B) {
 	const n = 100_000
 	for _, s := range allWorkloads() {

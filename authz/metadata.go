@@ -7,25 +7,29 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 )
 
-// ValueTest is a test of one metadata value, as envoy.type.matcher.v3.ValueMatcher. The set is closed.
+// A ValueTest tests one metadata value, like
+// envoy.type.matcher.v3.ValueMatcher. Only the types in this package are
+// supported.
 type ValueTest interface{ isValueTest() }
 
 type (
-	// ValueString holds for a string that matches.
+	// ValueString matches a string value that matches Pattern.
 	ValueString struct{ Pattern Pattern }
-	// ValueNumber holds for a number From <= v < To.
+	// ValueNumber matches a number v with From <= v < To.
 	ValueNumber struct{ From, To float64 }
-	// ValueNumberExact holds for that number.
+	// ValueNumberExact matches a number that equals it.
 	ValueNumberExact float64
-	// ValueBool holds for that boolean.
+	// ValueBool matches a boolean that equals it.
 	ValueBool bool
-	// ValueNull holds for an explicit null.
+	// ValueNull matches an explicit null value.
 	ValueNull struct{}
-	// ValuePresent holds for any value if it is true, and never if it is false, as in Envoy.
+	// ValuePresent(true) matches any value that is present. ValuePresent(false)
+	// never matches, as in Envoy.
 	ValuePresent bool
-	// ValueListHas holds for a list with an element that passes.
+	// ValueListHas matches a list in which at least one element passes the test
+	// Element.
 	ValueListHas struct{ Element ValueTest }
-	// ValueAnyOf holds when any of the tests does.
+	// ValueAnyOf matches a value that passes any of its tests.
 	ValueAnyOf []ValueTest
 )
 
@@ -40,7 +44,9 @@ func (ValueAnyOf) isValueTest()       {}
 
 func (e *evaluation) matchMetadata(c *MetadataIs, r matchMode) bool {
 	if c.From == RouteMetadata && !e.request.HTTP {
-		return false // a connection has no route, and Envoy then does not even turn the result around
+		// A TCP connection has no route, and Envoy does not apply the inversion
+		// in that case.
+		return false
 	}
 	v := e.metadataValue(c)
 	if c.Invert {
@@ -49,7 +55,8 @@ func (e *evaluation) matchMetadata(c *MetadataIs, r matchMode) bool {
 	return matchValueTest(c.Value, v, r)
 }
 
-// metadataValue follows the path, and returns nil where it ends early.
+// metadataValue returns the metadata value at c.Path, or nil if the path does
+// not exist.
 func (e *evaluation) metadataValue(c *MetadataIs) *structpb.Value {
 	if e.request.Metadata == nil {
 		return nil
@@ -63,8 +70,9 @@ func (e *evaluation) metadataValue(c *MetadataIs) *structpb.Value {
 	return v
 }
 
-// valueHolds tests a value; nil is absent. A list passes when one element does under both readings: which elements a
-// claim lists was decided by whoever signed the token.
+// matchValueTest reports whether v passes t. A nil v means that the value is
+// absent. In both match modes, one matching element is sufficient for a list,
+// because the token's signer chose the elements of a claim.
 func matchValueTest(t ValueTest, v *structpb.Value, r matchMode) bool {
 	switch t := t.(type) {
 	case *ValueString:
@@ -99,7 +107,7 @@ func matchValueTest(t ValueTest, v *structpb.Value, r matchMode) bool {
 		}
 		return false
 	}
-	return r == possibleMatch // see holds
+	return r == possibleMatch // fail closed; see matchClause
 }
 
 func copyValueTest(t ValueTest) (ValueTest, error) {

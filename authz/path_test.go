@@ -5,14 +5,16 @@ import (
 	"testing"
 )
 
-// Which path a policy is asked about. A row has the request's path, a pattern that policies name (a last "*" for a prefix), and what comes of a DENY
-// and of an ALLOW with it, and of an ALLOW of everything but it.
+// TestPoliciesMatchNormalizedPath verifies which form of the path policies see.
+// Each case has a request path and a policy pattern, in which a trailing "*"
+// means a prefix. The three results are for a DENY of the pattern, an ALLOW of
+// the pattern, and an ALLOW of everything except the pattern.
 func TestPoliciesMatchNormalizedPath(t *testing.T) {
 	for _, c := range []struct {
 		request, pattern        string
 		denied, allowed, except bool
 	}{
-		// What leads elsewhere counts where it leads.
+		// A path is matched by the path that it resolves to.
 		{"/cart/1", "/cart/*", true, true, false},
 		{"/cart/../admin", "/cart/*", false, false, true},
 		{"/cart/../admin", "/admin", true, true, false},
@@ -22,15 +24,16 @@ func TestPoliciesMatchNormalizedPath(t *testing.T) {
 		{"/cart/./1?next=/../admin", "/cart/1", true, true, false},
 		{"/%61dmin", "/admin", true, true, false},
 		{"/cart/../admin#x", "/admin", true, true, false},
-		// As Istio's BASE has it, these are other paths.
+		// Under Istio's BASE normalization, these are different paths.
 		{"//admin", "/admin", false, false, true},
 		{"/a%2Fb", "/a/b", false, false, true},
-		// A character that URLs escape may be written either way, in the request.
+		// A character that URLs escape can be matched in its escaped or
+		// unescaped form.
 		{"/café", "/café", true, true, false},
 		{"/café", "/caf%C3%A9", true, true, false},
 		{"/a b", "/a*", true, true, false},
 		{"/x/../a b", "/a%20b", true, true, false},
-		// What cannot be normalised is no path that anybody may have.
+		// A path that cannot be normalized is never allowed.
 		{"/cart/\x00", "/cart/*", true, false, false},
 		{"/cart/%00", "/other", true, false, false},
 	} {
@@ -41,9 +44,9 @@ func TestPoliciesMatchNormalizedPath(t *testing.T) {
 		r := &Request{HTTP: true, Method: "GET", Path: c.request}
 		for _, clause := range []Clause{&Path{pattern}, &Header{Name: ":path", Pattern: pattern}} {
 			if _, target := clause.(*Header); target && c.request != r.pathWithoutQuery() {
-				continue // the pseudo-header has the query as well
+				continue // the pseudo-header includes the query
 			}
-			for _, n := range []int{1, 40} { // the latter has an index
+			for _, n := range []int{1, 40} { // 40 policies are indexed
 				got := [3]bool{
 					!isAllowedByClause(Deny, clause, n, r), isAllowedByClause(Allow, clause, n, r),
 					isAllowedByClause(Allow, &Not{clause}, n, r),
@@ -59,7 +62,9 @@ func TestPoliciesMatchNormalizedPath(t *testing.T) {
 
 func (r *Request) pathWithoutQuery() string { return r.pathFromTarget(r.Path) }
 
-// decideBy asks a set in which one clause is the last of n policies. The others are about other paths.
+// isAllowedByClause reports whether r is allowed by a set with action a and n
+// policies, the last of which consists of c. The other policies test unrelated
+// paths.
 func isAllowedByClause(a Action, c Clause, n int, r *Request) (allowed bool) {
 	policies := []Policy{{Name: "z", Permissions: []Clause{c}, Principals: []Clause{Always{}}}}
 	for i := 1; i < n; i++ {
@@ -72,7 +77,8 @@ func isAllowedByClause(a Action, c Clause, n int, r *Request) (allowed bool) {
 	return mustCompileSet(a, policies...).Decide(r).Allowed
 }
 
-// An index of policies about the header :path finds one by every reading of the path.
+// TestIndexedPathHeader verifies that an index of policies on the :path header
+// finds a policy by every interpretation of the path.
 func TestIndexedPathHeader(t *testing.T) {
 	var policies []Policy
 	for _, path := range []string{"/1", "/2", "/3", "/4", "/5", "/a b"} {
@@ -95,7 +101,8 @@ func TestIndexedPathHeader(t *testing.T) {
 	}
 }
 
-// What a listener has normalised stays as it is, whatever its rules.
+// TestPrenormalizedPathIsUnchanged verifies that a path is not normalized again
+// if PathNormalized is set.
 func TestPrenormalizedPathIsUnchanged(t *testing.T) {
 	r := &Request{HTTP: true, Method: "GET", Path: "/cart/../admin", PathNormalized: true}
 	if !isAllowedByClause(Allow, &Path{Prefix("/cart/")}, 1, r) ||
@@ -104,7 +111,8 @@ func TestPrenormalizedPathIsUnchanged(t *testing.T) {
 	}
 }
 
-// Where routes do not look at path parameters, clauses about the path do not either; those about the header do.
+// TestIgnoredPathParameters verifies that IgnorePathParameters hides path
+// parameters from path clauses, but not from clauses on the :path header.
 func TestIgnoredPathParameters(t *testing.T) {
 	for path, want := range map[string]bool{
 		"/admin": true, "/admin;x=1": true, "/admin;x?q": true, "/;x/admin": false, "/other;/admin": false,
@@ -120,7 +128,8 @@ func TestIgnoredPathParameters(t *testing.T) {
 	}
 }
 
-// A server may take a path for others as well: a denial goes by any of them, a permission by the path alone, and an exception by any again.
+// TestOtherPaths verifies that a deny and a path exclusion match on any of
+// Request.OtherPaths, while an allow matches only on the path itself.
 func TestOtherPaths(t *testing.T) {
 	template, err := ParseTemplate("/admin/*")
 	if err != nil {

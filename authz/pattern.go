@@ -9,15 +9,16 @@ import (
 	"strings"
 )
 
-// Pattern is a test of one string, as envoy.type.matcher.v3.StringMatcher. Make one with [Exact], [Prefix],
-// [Suffix], [Contains] or [Regex]. It is immutable. The zero Pattern matches only the empty string.
+// A Pattern tests a string, like envoy.type.matcher.v3.StringMatcher. Create
+// one with [Exact], [Prefix], [Suffix], [Contains] or [Regex]. A Pattern is
+// immutable. The zero Pattern matches only the empty string.
 type Pattern struct {
 	op          patternOp
-	ignoreCase  bool           // compare ASCII letters without case
-	text        string         // lower case when fold is set
-	displayText string         // the text as it was written, for people; "": text
+	ignoreCase  bool           // applies to ASCII letters only
+	text        string         // lowercase if ignoreCase is set
+	displayText string         // original spelling; if empty, use text
 	regex       *compiledRegex // for opRegex
-	// ranges is for opAddress.
+	// ranges holds the address ranges for opAddress.
 	ranges []netip.Prefix
 }
 
@@ -32,21 +33,26 @@ const (
 	opAddress
 )
 
-// Exact matches the whole string.
+// Exact returns a pattern that matches only the string s.
 func Exact(s string) Pattern { return Pattern{op: opExact, text: s} }
 
-// Prefix matches strings that begin with s.
+// Prefix returns a pattern that matches strings that start with s.
 func Prefix(s string) Pattern { return Pattern{op: opPrefix, text: s} }
 
-// Suffix matches strings that end with s.
+// Suffix returns a pattern that matches strings that end with s.
 func Suffix(s string) Pattern { return Pattern{op: opSuffix, text: s} }
 
-// Contains matches strings with s somewhere in them.
+// Contains returns a pattern that matches strings that contain s.
 func Contains(s string) Pattern { return Pattern{op: opContains, text: s} }
 
-// Regex matches strings that the RE2 expression matches from end to end, as safe_regex does: a dot does not match a
-// newline unless the expression says (?s), and every byte is a character of its own (latin1.go). Expressions made only of literals and of .* and .+, with optional groups,
-// are run as string operations.
+// Regex returns a pattern that matches strings that the RE2 expression expr
+// matches in full, like Envoy's safe_regex. A dot does not match a newline
+// unless the expression sets (?s). Every byte is treated as one character, as
+// in RE2's Latin-1 mode. Regex returns an error if expr is invalid or longer
+// than 16 KiB.
+//
+// Expressions that consist only of literals, .* and .+, possibly in optional
+// groups, are evaluated with plain string operations.
 func Regex(expr string) (Pattern, error) {
 	x, err := compileRegex(expr)
 	if err != nil {
@@ -55,14 +61,18 @@ func Regex(expr string) (Pattern, error) {
 	return Pattern{op: opRegex, text: expr, regex: x}, nil
 }
 
-// AddressIn matches the text of an IP address in one of the ranges. Whether ::ffff:10.0.0.1 is also 10.0.0.1 is for
-// whoever reads the text to say: it certainly matches only if it does so both ways, and possibly if it does in one.
+// AddressIn returns a pattern that matches the string form of an IP address in
+// one of the given ranges. Whether ::ffff:10.0.0.1 equals 10.0.0.1 depends on
+// the consumer of the string. Such an address therefore matches certainly only
+// if it is in a range as written, and possibly also if its IPv4 form is.
 func AddressIn(ranges ...netip.Prefix) Pattern {
 	return Pattern{op: opAddress, text: fmt.Sprint(ranges), ranges: slices.Clone(ranges)}
 }
 
-// IgnoreCase returns the pattern with ASCII letters compared without case. It has no effect on a regular
-// expression, as in Envoy, where only (?i) inside the expression does that, nor on addresses.
+// IgnoreCase returns a copy of p that compares ASCII letters
+// case-insensitively. It has no effect on address patterns. As in Envoy, it
+// also has no effect on regular expressions; use (?i) inside the expression
+// instead.
 func (p Pattern) IgnoreCase() Pattern {
 	if p.op < opRegex {
 		p.ignoreCase, p.displayText, p.text = true, p.text, lowerASCII(p.text)
@@ -70,7 +80,9 @@ func (p Pattern) IgnoreCase() Pattern {
 	return p
 }
 
-// anyCase returns the pattern with letters compared without case, expressions included; nil if p does that already.
+// caseInsensitive returns a case-insensitive version of p, even if p is a
+// regular expression. It returns nil if p already ignores case or no such
+// version can be compiled.
 func (p Pattern) caseInsensitive() *Pattern {
 	switch {
 	case p.ignoreCase || p.op == opAddress:
@@ -79,7 +91,7 @@ func (p Pattern) caseInsensitive() *Pattern {
 		p = p.IgnoreCase()
 	default:
 		folded, err := Regex("(?i)" + p.text)
-		if err != nil { // it is too long now
+		if err != nil { // the (?i) prefix made it too long
 			return nil
 		}
 		p = folded
@@ -87,7 +99,8 @@ func (p Pattern) caseInsensitive() *Pattern {
 	return &p
 }
 
-// Match reports whether the pattern matches v, as Envoy would answer.
+// Match reports whether v matches the pattern. The result is the same as
+// Envoy's.
 func (p *Pattern) Match(v string) bool { return p.match(v, certainMatch) }
 
 func (p *Pattern) match(v string, r matchMode) bool {
@@ -138,7 +151,8 @@ func (p *Pattern) matchFold(v string) bool {
 	}
 }
 
-// String says what the pattern wants, for an explanation.
+// String describes the pattern for use in an explanation, for example prefix
+// "/api".
 func (p *Pattern) String() string {
 	form := [...]string{
 		opExact: "", opPrefix: "prefix ", opSuffix: "suffix ", opContains: "containing ", opRegex: "regex ",
@@ -153,7 +167,8 @@ func (p *Pattern) String() string {
 	return s
 }
 
-// equalFoldASCII compares v with lower, which is already in lower case and as long as v.
+// equalFoldASCII reports whether v equals lower, ignoring ASCII case. The
+// string lower must be lowercase and have the same length as v.
 func equalFoldASCII(v, lower string) bool {
 	for i := range len(v) {
 		if lowerByte(v[i]) != lower[i] {

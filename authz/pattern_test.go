@@ -23,7 +23,8 @@ func TestPattern(t *testing.T) {
 		{Prefix("Ab").IgnoreCase(), []string{"AB", "abc"}, []string{"a", "cab"}, `prefix "Ab" in any case`},
 		{Suffix("Ab").IgnoreCase(), []string{"aB", "cAB"}, []string{"b", "abc"}, `suffix "Ab" in any case`},
 		{Contains("Ab").IgnoreCase(), []string{"aB", "cABc"}, []string{"", "a", "acb"}, `containing "Ab" in any case`},
-		// Only ASCII letters have no case: the Kelvin sign is not a k, and Ä is not ä.
+		// Only ASCII letters are folded: the Kelvin sign does not match k, and
+		// Ä does not match ä.
 		{Exact("kä").IgnoreCase(), []string{"Kä"}, []string{"\u212aä", "kÄ"}, `"kä" in any case`},
 		{mustRegex(t, "a|b"), []string{"a", "b"}, []string{"", "ab", "a\n"}, `regex "a|b"`},
 		{mustRegex(t, "A").IgnoreCase(), []string{"A"}, []string{"a"}, `regex "A"`},
@@ -56,7 +57,9 @@ func TestRegexErrors(t *testing.T) {
 	}
 }
 
-// What Envoy 1.40 answers: each byte is a character, and only ASCII folds.
+// TestRegexMatchesLatin1Bytes verifies that regular expressions behave as in
+// Envoy 1.40: each byte is one character, and only ASCII letters are
+// case-folded.
 func TestRegexMatchesLatin1Bytes(t *testing.T) {
 	for expr, want := range map[string][]string{
 		".":                   {"\xe9", "\xc3", "\xa9", "\xc9"},
@@ -105,16 +108,18 @@ func TestRegexMatchesLatin1Bytes(t *testing.T) {
 	mustRegex(t, `\Q\x{100}\E`)
 }
 
-// (?i) written out says the same of ASCII, wherever it stands.
+// TestExpandCaseFolding verifies how (?i) is expanded at different positions in
+// an expression.
 func TestExpandCaseFolding(t *testing.T) {
 	for expr, want := range map[string]string{
-		"abc":                "abc",
-		"(?i)ab":             "(?)[aA][bB]",
-		"(?i:a)b":            "(?:[aA])b",
-		`(?i)\Qa.\E+`:        `(?)[aA]\.+`,
-		`(?i)[^\x00-y]`:      `(?)[\x{7b}-\x{ff}]`,
-		"(?is-U:1)":          "(?s-U:1)",
-		`(?i)1\0`:            `(?)1[\x{0}-\x{0}]`, // an octal number has three digits at most, and may be the end
+		"abc":           "abc",
+		"(?i)ab":        "(?)[aA][bB]",
+		"(?i:a)b":       "(?:[aA])b",
+		`(?i)\Qa.\E+`:   `(?)[aA]\.+`,
+		`(?i)[^\x00-y]`: `(?)[\x{7b}-\x{ff}]`,
+		"(?is-U:1)":     "(?s-U:1)",
+		// An octal escape has at most three digits and may end the expression.
+		`(?i)1\0`:            `(?)1[\x{0}-\x{0}]`,
 		`(?i)\0127`:          `(?)[\x{a}-\x{a}]7`,
 		"((?i)1)a":           "((?)1)a",
 		"(?i)(?-i)a":         "(?)(?)a",
@@ -159,7 +164,9 @@ func FuzzWithoutFolding(f *testing.F) {
 	})
 }
 
-// What istiod generates, and its neighbours, run as globs; the rest as automata.
+// TestRegexesCompiledToGlobs verifies that the expressions that istiod
+// generates, and similar ones, are compiled to globs, and that all others use
+// the regexp package.
 func TestRegexesCompiledToGlobs(t *testing.T) {
 	for expr, want := range map[string]bool{
 		".+":                     true,
@@ -170,7 +177,7 @@ func TestRegexesCompiledToGlobs(t *testing.T) {
 		".*/ns/shop.*/.*":        true,
 		"spiffe://.*/sa/x":       true,
 		"a.*b.+c.*":              true,
-		"(?:a|b)c":               false, // read as a character class: rare, so left alone
+		"(?:a|b)c":               false, // parsed as a class; too rare to optimize
 		"(ab|cd)e":               true,
 		"spiffe://a[^/]*b/.*":    false,
 		"a.b":                    false,
@@ -191,7 +198,8 @@ func TestRegexesCompiledToGlobs(t *testing.T) {
 	}
 }
 
-// FuzzRegex holds compiled expressions against the plain meaning: a full match by Go's regexp, with a character for each byte.
+// FuzzRegex compares compiled patterns with a reference: a full match by Go's
+// regexp package, with one character for each byte.
 func FuzzRegex(f *testing.F) {
 	values := []string{
 		"", "a", "/ns/shop/", "x/ns/shop/sa/y", "spiffe://td/ns/bank/sa/teller", "spiffe://td/ns/bank/x/sa/teller/y",
@@ -212,7 +220,9 @@ func FuzzRegex(f *testing.F) {
 			return
 		}
 		if strings.Contains(expr, "(?") && !isASCII(v) {
-			return // Go folds more than RE2: see TestRegexReadsBytes
+			// Go folds more characters than RE2 does; see
+			// TestRegexMatchesLatin1Bytes.
+			return
 		}
 		want := regexp.MustCompile(`\A(?:` + bytesToRunes(expr) + `)\z`).MatchString(bytesToRunes(v))
 		if got := p.Match(v); got != want {
@@ -259,8 +269,9 @@ func mustRegex(t testing.TB, expr string) Pattern {
 	return p
 }
 
-// TestGlobIsTheRegex builds expressions from the pieces that globs are made of, and tries them on strings of the same
-// letters, so that they match often.
+// TestGlobsMatchLikeRegexp verifies that globs agree with the regexp package.
+// It builds random expressions from the constructs that globs support, and
+// tests them on strings of the same letters so that matches are frequent.
 func TestGlobsMatchLikeRegexp(t *testing.T) {
 	pieces := []string{".*", ".+", ".*", ".+", "a", "b", "/", "é", "(.+/|)", "(/.+)?", "(ab|.*b)", "(?:)", "aé"}
 	letters := []string{"a", "b", "/", "é", "ab", "\n", "\xff", "\xc3", "\xa9", "\ufffd"}

@@ -8,7 +8,9 @@ import (
 	"testing"
 )
 
-// What each action says of a request that matches and of one that does not. Decisions lists the same.
+// TestDecisionsForEachAction verifies the decision of each action for a
+// matching and a non-matching request, and that Decisions lists the same two
+// decisions.
 func TestDecisionsForEachAction(t *testing.T) {
 	const name = "a b\tc"
 	for _, c := range []struct {
@@ -53,7 +55,8 @@ func TestDecisionsForEachAction(t *testing.T) {
 	}
 }
 
-// Compile goes by the bytes of the names, CompileOrdered by the order given.
+// TestPolicyEvaluationOrder verifies that Compile orders policies by the bytes
+// of their names, and that CompileOrdered keeps the given order.
 func TestPolicyEvaluationOrder(t *testing.T) {
 	if d := mustCompileSet(Allow, policyWith("rule[2]", Always{}),
 		policyWith("rule[10]", Always{})).Decide(requestWithHeaders()); d.Policy != "rule[10]" {
@@ -67,7 +70,8 @@ func TestPolicyEvaluationOrder(t *testing.T) {
 		t.Fatal(err)
 	}
 	for want, headers := range map[string]mapHeaders{
-		"denied by z":                     {"a": {"0", "1"}, "b": {"1"}}, // a denial need only possibly match
+		// a deny only needs a possible match.
+		"denied by z":                     {"a": {"0", "1"}, "b": {"1"}},
 		"allowed by z":                    {"b": {"1"}},
 		"denied by a":                     {"b": {"0", "1"}},
 		"denied: no ALLOW policy matched": {},
@@ -78,7 +82,9 @@ func TestPolicyEvaluationOrder(t *testing.T) {
 	}
 }
 
-// A verdict has the first provider that is asked, the audit and both dry runs beside the decision.
+// TestChainVerdictFields verifies that a Verdict reports the first matching
+// CUSTOM provider, the AUDIT match and both dry-run results in addition to the
+// decision.
 func TestChainVerdictFields(t *testing.T) {
 	set := func(a Action, name string) *PolicySet { return mustCompileSet(a, policyWith(name, headerIsOne("a"))) }
 	chain := Chain{
@@ -111,13 +117,15 @@ func TestChainVerdictFields(t *testing.T) {
 	}
 }
 
-// Other packages can make clauses and tests of their own by embedding.
+// These types show that other packages can create unsupported clauses and value
+// tests by embedding.
 type (
 	foreignClause struct{ Always }
 	foreignTest   struct{ ValueNull }
 )
 
-// A clause that makes no sense is refused wherever it stands.
+// TestInvalidClausesAreRejected verifies that Compile and CompileOrdered reject
+// an invalid clause at any position in a policy.
 func TestInvalidClausesAreRejected(t *testing.T) {
 	const (
 		text        = "AddressText: unknown address kind, or Port set for an address other than the destination"
@@ -154,7 +162,8 @@ func TestInvalidClausesAreRejected(t *testing.T) {
 	}
 }
 
-// If such a clause came to the evaluator all the same, it would allow nothing and deny all.
+// TestUnknownClauseFailsClosed verifies that an unknown clause type that
+// reaches the evaluator matches no allow and matches every deny.
 func TestUnknownClauseFailsClosed(t *testing.T) {
 	e := newTestEvaluation(requestWithHeaders())
 	for _, c := range []Clause{foreignClause{}, claimClause(foreignTest{})} {
@@ -168,7 +177,7 @@ func TestUnknownClauseFailsClosed(t *testing.T) {
 	}
 }
 
-// Nesting that says nothing goes.
+// TestSimplify verifies that simplify removes redundant nesting.
 func TestSimplify(t *testing.T) {
 	a, b, always := &Path{Exact("/a")}, &Path{Exact("/b")}, Always{}
 	for _, c := range []struct{ written, want Clause }{
@@ -188,7 +197,8 @@ func TestSimplify(t *testing.T) {
 	}
 }
 
-// A set has copies of what its clauses point to as well.
+// TestCompileCopiesDeeply verifies that a set also copies the values that its
+// clauses point to.
 func TestCompileCopiesDeeply(t *testing.T) {
 	name, text := Exact("a"), &ValueString{Exact("a")}
 	ranges, claim := []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}, claimClause(ValueAnyOf{text})

@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// What a set keeps from one request to the next has room, and nothing else: a decision never sees the request before.
+// TestPooledBuffersAreCleared verifies that pooled buffers keep only their
+// capacity, so that a decision never sees data from an earlier request.
 func TestPooledBuffersAreCleared(t *testing.T) {
 	several := &Header{Name: "x-a", Pattern: Exact("b")}
 	s := mustCompileSet(Deny, Policy{
@@ -32,7 +33,7 @@ func TestPooledBuffersAreCleared(t *testing.T) {
 		v := reflect.ValueOf(kept).Elem()
 		for i := range v.NumField() {
 			name, f := v.Type().Field(i).Name, v.Field(i)
-			if name == "attributes" { // the set's
+			if name == "attributes" { // belongs to the set, not the request
 				continue
 			}
 			if f.Kind() == reflect.Slice {
@@ -40,7 +41,7 @@ func TestPooledBuffersAreCleared(t *testing.T) {
 					t.Errorf("%T.%s has %d elements", kept, name, f.Len())
 				}
 				f = f.Slice(0, f.Cap())
-				if name == "joined" { // bytes, which nobody reads beyond the length
+				if name == "joined" { // bytes past the length are never read
 					continue
 				}
 			}
@@ -53,7 +54,9 @@ func TestPooledBuffersAreCleared(t *testing.T) {
 	}
 }
 
-// Room that an outsized request needed is left to the collector, not cleared for the next one.
+// TestOversizedBuffersAreNotPooled verifies that buffers grown by an unusually
+// large request are left to the garbage collector instead of being cleared for
+// reuse.
 func TestOversizedBuffersAreNotPooled(t *testing.T) {
 	for _, capacity := range []int{maxPooledCapacity, maxPooledCapacity + 1} {
 		var pool sync.Pool

@@ -5,23 +5,25 @@ import (
 	"strings"
 )
 
-// prefixes finds which of many texts a value begins with; or ends with, when it works backwards. It is a sorted list, where each
-// text knows the longest other one that it begins with itself:
+// A prefixTable finds all of its keys that are prefixes of a value, or suffixes
+// if matchSuffixes is set. It is a sorted list in which each key links to the
+// longest other key that is a prefix of it:
 //
-//	0  /            begins with no other
-//	1  /api         begins with 0
-//	2  /api/v1      begins with 1
-//	3  /app         begins with 0
+//	0 /        no parent
+//	1 /api     parent 0
+//	2 /api/v1  parent 1
+//	3 /app     parent 0
 //
-// Whatever a value begins with is at or before the value's own place in the order, and is a beginning of its neighbour there. So
-// one binary search finds the neighbour, and the links lead to the rest. That is a trie with only the nodes that matter, in 20
-// bytes a text.
+// Every key that is a prefix of a value sorts at or before that value, and is
+// also a prefix of the last key that does so. One binary search therefore finds
+// that last key, and the parent links lead to the matches. The result is
+// equivalent to a trie without intermediate nodes, at 20 bytes per key.
 type prefixTable struct {
 	keys          []string
-	parents       []int32 // -1: begins with no other
+	parents       []int32 // -1 if no other key is a prefix
 	entries       []indexEntry
-	ignoreCase    bool // texts are in lower case, and values are read so
-	matchSuffixes bool // texts and values are read from their ends
+	ignoreCase    bool // keys are lowercase; values are folded
+	matchSuffixes bool // compare keys and values from the end
 }
 
 func newPrefixTable(entries map[string]indexEntry, fold, backward bool) *prefixTable {
@@ -34,7 +36,7 @@ func newPrefixTable(entries map[string]indexEntry, fold, backward bool) *prefixT
 		p.keys = append(p.keys, text)
 	}
 	slices.SortFunc(p.keys, p.compare)
-	open := int32(-1) // the text before, and by its links those that it begins with
+	open := int32(-1) // the previous key, or one of its parents
 	for i, text := range p.keys {
 		for open >= 0 && !p.hasAffix(text, p.keys[open]) {
 			open = p.parents[open]
@@ -64,11 +66,14 @@ func (p *prefixTable) hasAffix(s, with string) bool {
 	return strings.HasPrefix(s, with)
 }
 
-// longest returns the longest text that v begins with, or -1. Its parents are the others.
+// longestMatch returns the index of the longest key that is a prefix of v (a
+// suffix if p.matchSuffixes is set), or -1 if there is none. Following
+// p.parents from that index yields the other matching keys.
 //
-// The search compares no byte twice: between two texts that both share n bytes with v, all texts do.
+// The search skips bytes that are known to be equal: if two keys both share n
+// bytes with v, so do all keys between them.
 func (p *prefixTable) longestMatch(v string) int32 {
-	from, to := 0, len(p.keys) // the texts before from are not after v, those at to and later are
+	from, to := 0, len(p.keys) // keys[:from] <= v < keys[to:]
 	sharedFrom, sharedTo := 0, 0
 	for from < to {
 		middle := int(uint(from+to) / 2)
@@ -87,10 +92,11 @@ func (p *prefixTable) longestMatch(v string) int32 {
 	return i
 }
 
-// shared says how many bytes the text and the value have in common, of which n are known.
+// commonLength returns the length of the common prefix (or suffix) of the key
+// text and the value v. The first n bytes are already known to be equal.
 func (p *prefixTable) commonLength(text, v string, n int) int {
 	least := min(len(text), len(v))
-	if !p.ignoreCase && !p.matchSuffixes { // most are so
+	if !p.ignoreCase && !p.matchSuffixes { // the common case
 		for n < least && text[n] == v[n] {
 			n++
 		}

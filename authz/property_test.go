@@ -11,13 +11,15 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 )
 
-// The properties hold for all policies and requests; here for random ones over a small vocabulary, so that things
-// match often.
+// propertyIterations is the number of random cases for each property test. The
+// properties apply to all policies and requests. The tests generate them from a
+// small vocabulary, so that matches are frequent.
 
 const propertyIterations = 20_000
 
-// tries is how often a property is tried that is worth n random cases: with -short a tenth of that. It is for the race detector, under which
-// each case costs ten times as much, and no number of them on one goroutine shows a race.
+// iterationCount returns n, or a tenth of n with -short. Short mode is meant
+// for the race detector, under which each case costs ten times as much and
+// additional cases on a single goroutine cannot reveal a race.
 func iterationCount(n uint64) uint64 {
 	if testing.Short() {
 		return n / 10
@@ -25,11 +27,11 @@ func iterationCount(n uint64) uint64 {
 	return n
 }
 
-// world makes random clauses and requests.
+// A generator generates random clauses, policies and requests.
 type generator struct {
 	*rand.Rand
 	repeatHeaders   bool // headers may be repeated
-	ambiguousValues bool // addresses may be unknown, and strings not UTF-8
+	ambiguousValues bool // unknown addresses and invalid UTF-8
 }
 
 func checkProperty(t *testing.T, w generator, check func(w generator) string) {
@@ -86,13 +88,14 @@ func (w generator) ambiguousAddr() netip.Addr {
 		case 0, 1:
 			return netip.Addr{}
 		case 2:
-			return netip.AddrFrom16(w.addr().As16()) // in IPv6 form
+			return netip.AddrFrom16(w.addr().As16()) // IPv4-mapped IPv6 address
 		}
 	}
 	return w.addr()
 }
 
-// stateAddr is what filter state holds under "b": an address, mostly.
+// filterStateAddr returns a random value for the filter state key "b". It is
+// usually an address.
 func (w generator) filterStateAddr() string {
 	if addr := w.ambiguousAddr(); addr.IsValid() {
 		return addr.String()
@@ -268,7 +271,9 @@ func TestMatchModesAgreeOnUnambiguousValues(t *testing.T) {
 	})
 }
 
-// hasVagueState reports a test for an address on filter state that holds none: unknown even in a plain world.
+// testsNonAddressState reports whether c contains a FilterStateIP clause on the
+// key "a", which never holds an address. Such a clause is ambiguous even if the
+// generator produces no ambiguous values.
 func (w generator) testsNonAddressState(c Clause) bool {
 	switch c := c.(type) {
 	case And:
@@ -328,7 +333,9 @@ func TestAddingPoliciesIsMonotonic(t *testing.T) {
 	})
 }
 
-// A client gains nothing by repeating a header: with several lines it gets no more than with each of them alone.
+// TestRepeatingHeaderGrantsNoAccess verifies that a request with a repeated
+// header is allowed only if it would also be allowed with each of the lines by
+// itself.
 func TestRepeatingHeaderGrantsNoAccess(t *testing.T) {
 	checkProperty(t, generator{repeatHeaders: true}, func(w generator) string {
 		policies, r := w.policies(), w.request()

@@ -1,6 +1,7 @@
 package authz
 
-// blame says what has to come out otherwise so that the clause comes out as wanted, which it does not.
+// mismatchReasons returns the reasons why c does not evaluate to want under
+// match mode r. It must be called only if c evaluates to !want.
 func (e *evaluation) mismatchReasons(c Clause, r matchMode, want bool) []Reason {
 	switch c := c.(type) {
 	case And:
@@ -18,7 +19,9 @@ func (e *evaluation) mismatchReasons(c Clause, r matchMode, want bool) []Reason 
 	return e.leafReasons(c, !want)
 }
 
-// blameParts asks the parts that do not come out as wanted. When any of them would be enough, they are a choice.
+// mismatchReasonsForParts combines the reasons of the parts that do not
+// evaluate to want. If oneIsEnough is set, changing any one part would be
+// sufficient, so the reasons are returned as alternatives.
 func (e *evaluation) mismatchReasonsForParts(parts []Clause, r matchMode, want, oneIsEnough bool) []Reason {
 	var choice [][]Reason
 	for _, part := range parts {
@@ -33,7 +36,8 @@ func (e *evaluation) mismatchReasonsForParts(parts []Clause, r matchMode, want, 
 		}
 		return all.result(" and ", e.maxListed)
 	}
-	// What asks about one attribute in several ways is one reason: "GET" or "HEAD".
+	// Merge alternatives that test the same attribute into one reason, such as
+	// "GET" or "HEAD".
 	var single reasonMerger
 	var compound [][]Reason
 	for _, reasons := range choice {
@@ -52,12 +56,14 @@ func (e *evaluation) mismatchReasonsForParts(parts []Clause, r matchMode, want, 
 	return []Reason{{AnyOf: compound}}
 }
 
-// merged is a list of reasons in which those about the same attribute are one. Of a policy for ten thousand principals that is one
-// reason, so what they want is put together only at the end.
+// A reasonMerger collects reasons and merges those that have the same attribute
+// and actual value. A policy with ten thousand principals thus yields one
+// reason. To keep that cheap, the expected values are joined only once, at the
+// end.
 type reasonMerger struct {
 	reasons       []Reason
-	wanted        [][]string        // of each reason
-	reasonIndexes map[[2]string]int // by attribute and value
+	wanted        [][]string        // expected values of each reason
+	reasonIndexes map[[2]string]int // keyed by attribute and actual value
 }
 
 func (m *reasonMerger) add(reasons ...Reason) {
@@ -79,7 +85,9 @@ func (m *reasonMerger) add(reasons ...Reason) {
 	}
 }
 
-// list is what there is; of what was wanted of an attribute no more than listed, if that is not 0.
+// result returns the merged reasons, with the expected values of each reason
+// joined by joiner. If limit is not zero, long lists of expected values are
+// abbreviated to limit entries.
 func (m *reasonMerger) result(joiner string, limit int) []Reason {
 	for i, wanted := range m.wanted {
 		m.reasons[i].Wanted = joinAbbreviated(wanted, joiner, limit)
@@ -87,7 +95,9 @@ func (m *reasonMerger) result(joiner string, limit int) []Reason {
 	return m.reasons
 }
 
-// evidence says what made the clause come out as it did. Where one part settles it, the first such part is enough.
+// resultReasons returns the reasons why c evaluated to result under match mode
+// r. If one part of an And or Or determines the result, only the first such
+// part is reported.
 func (e *evaluation) resultReasons(c Clause, r matchMode, result bool) []Reason {
 	var parts []Clause
 	var oneIsEnough bool
@@ -118,7 +128,8 @@ func (e *evaluation) resultReasons(c Clause, r matchMode, result bool) []Reason 
 	return all.result(" and ", e.maxListed)
 }
 
-// leaf is the reason of a clause without parts.
+// leafReasons returns the reason for c, a clause without subclauses. It marks
+// the actual value as ambiguous if the two match modes disagree.
 func (e *evaluation) leafReasons(c Clause, negated bool) []Reason {
 	x := e.describeLeaf(c)
 	if negated {

@@ -6,15 +6,18 @@ import (
 	"strings"
 )
 
-// maxRegexLength bounds an expression, in bytes. The longest that istiod generates holds two names of 253 bytes; RE2
-// and Go's regexp bound repetition themselves.
+// maxRegexLength is the maximum length of a regular expression, in bytes. The
+// longest expression that istiod generates contains two names of 253 bytes. RE2
+// and Go's regexp package limit repetition themselves.
 const maxRegexLength = 16 << 10
 
-// regex is a compiled full-match expression: a few globs where its form allows, otherwise an automaton.
+// A compiledRegex is a regular expression that must match a whole string. It is
+// evaluated as a few globs if its form allows that, and with the regexp package
+// otherwise.
 type compiledRegex struct {
-	globs  []glob // any of these; nil when re is used
+	globs  []glob // alternatives; nil if re is used
 	re     *regexp.Regexp
-	prefix string // with re: what every match begins with
+	prefix string // literal prefix of every match of re
 }
 
 func compileRegex(expr string) (*compiledRegex, error) {
@@ -28,7 +31,8 @@ func compileRegex(expr string) (*compiledRegex, error) {
 	if globs, ok := regexToGlobs(expr); ok {
 		return &compiledRegex{globs: globs}, nil
 	}
-	// Compiled alone first: wrapped at once, "a)|(b" would become valid.
+	// Compile the bare expression first, because wrapping it in a group would
+	// make "a)|(b" valid.
 	alone, err := regexp.Compile(expr)
 	if err != nil {
 		return nil, err
@@ -41,13 +45,15 @@ func compileRegex(expr string) (*compiledRegex, error) {
 	return &compiledRegex{re: re, prefix: runesToBytes(prefix)}, nil
 }
 
-// match applies the expression to the whole of v.
+// match reports whether the expression matches all of v.
 func (x *compiledRegex) match(v string) bool {
 	if x.re != nil {
 		return matchLatin1(x.re, v)
 	}
 	if strings.IndexByte(v, '\n') >= 0 {
-		return false // no dot matches a newline, and globsOf takes no literal with one
+		// A dot does not match a newline, and regexToGlobs rejects literals
+		// that contain one.
+		return false
 	}
 	for i := range x.globs {
 		if x.globs[i].match(v) {

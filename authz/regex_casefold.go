@@ -7,11 +7,16 @@ import (
 	"unicode/utf8"
 )
 
-// RE2 in Latin-1 compares only ASCII letters without case under (?i): neither é with É nor, in UTF-8, the first byte of 日 with that
-// of ¥. Go's regexp compares all that Unicode says, and which of the two a parsed expression had, cannot be told. So (?i) is
-// written out before parsing: each letter and each class that it is about becomes the class of all bytes that match it.
+// In Latin-1 mode, RE2 applies (?i) to ASCII letters only. It does not equate é
+// with É, nor the first UTF-8 byte of 日 with that of ¥. Go's regexp package
+// applies full Unicode case folding, and a parsed expression no longer shows
+// which of the two characters was written. This file therefore expands (?i)
+// before parsing: each affected letter and character class becomes a class of
+// all the bytes that match it.
 
-// withoutFolding writes (?i) out in an expression that Go's regexp takes. One without (?i) is returned as it is.
+// expandCaseFolding returns an equivalent of expr in which (?i) is replaced by
+// explicit character classes. The expression must be valid for Go's regexp
+// package. An expression without (?i) is returned unchanged.
 func expandCaseFolding(expr string) (string, error) {
 	f := foldExpander{rest: expr}
 	for f.rest != "" {
@@ -25,13 +30,14 @@ func expandCaseFolding(expr string) (string, error) {
 	return f.out.String(), nil
 }
 
-// folding goes through an expression piece by piece. The pieces are those of regexp/syntax.
+// A foldExpander scans a regular expression token by token, following the
+// grammar of regexp/syntax, and writes it out with (?i) expanded.
 type foldExpander struct {
 	rest        string
 	out         strings.Builder
-	foldActive  bool   // (?i) is in force
-	foldStack   []bool // for each open group, whether it was before
-	sawFoldFlag bool   // there was one
+	foldActive  bool   // (?i) is in effect
+	foldStack   []bool // foldActive from before each open group
+	sawFoldFlag bool   // the expression contains (?i)
 }
 
 func (f *foldExpander) expandNextToken() error {
@@ -40,7 +46,7 @@ func (f *foldExpander) expandNextToken() error {
 		return f.expandQuoted()
 	case s[0] == '\\':
 		n := escapeLen(s)
-		if strings.IndexByte("AbBzC", s[1]) >= 0 { // no characters
+		if strings.IndexByte("AbBzC", s[1]) >= 0 { // escapes that need no folding
 			f.copyBytes(n)
 			return nil
 		}
@@ -63,19 +69,22 @@ func (f *foldExpander) expandNextToken() error {
 	return nil
 }
 
-// take copies n bytes.
+// copyBytes copies the next n bytes of the expression to the output unchanged.
 func (f *foldExpander) copyBytes(n int) {
 	f.out.WriteString(f.rest[:n])
 	f.rest = f.rest[n:]
 }
 
-// leaf copies what stands for one character, a letter if n is 1, or writes out which that are.
+// expandCharacter consumes the next n bytes, which form a token that matches
+// one character. If n is 1, the token is a letter. If (?i) is in effect,
+// expandCharacter writes a class of all matching bytes, and otherwise it copies
+// the token.
 func (f *foldExpander) expandCharacter(n int) error {
 	if !f.foldActive {
 		f.copyBytes(n)
 		return nil
 	}
-	if n == 1 { // the usual case
+	if n == 1 { // the common case
 		c := f.rest[0]
 		f.out.WriteString("[" + string([]byte{c, c ^ 0x20}) + "]")
 		f.rest = f.rest[1:]
@@ -87,7 +96,7 @@ func (f *foldExpander) expandCharacter(n int) error {
 	return err
 }
 
-// quoted reads \Q…\E, in which everything is literal.
+// expandQuoted consumes a \Q...\E section, in which every character is literal.
 func (f *foldExpander) expandQuoted() error {
 	text, rest, _ := strings.Cut(f.rest[2:], `\E`)
 	for _, c := range text {
@@ -103,7 +112,8 @@ func (f *foldExpander) expandQuoted() error {
 	return nil
 }
 
-// open reads the beginning of a group, or flags for the rest of one: (?is) and (?i-s:.
+// openGroup consumes the start of a group, such as "(" or "(?i-s:", or a flag
+// setting for the rest of the current group, such as "(?is)".
 func (f *foldExpander) openGroup() {
 	if strings.HasPrefix(f.rest, "(?P<") || strings.HasPrefix(f.rest, "(?<") {
 		f.foldStack = append(f.foldStack, f.foldActive)
@@ -135,7 +145,8 @@ func (f *foldExpander) openGroup() {
 	f.rest = flags[n+1:]
 }
 
-// escapeLen is the length of the escape that s begins with.
+// escapeLen returns the length in bytes of the escape sequence at the start of
+// s.
 func escapeLen(s string) int {
 	switch c := s[1]; {
 	case (c == 'x' || c == 'p' || c == 'P') && len(s) > 2 && s[2] == '{':
@@ -155,21 +166,25 @@ func escapeLen(s string) int {
 	return 1 + n
 }
 
-// classLen is the length of the class in brackets that s begins with.
+// classLen returns the length in bytes of the bracketed character class at the
+// start of s.
 func classLen(s string) int {
 	n := 1
 	if strings.HasPrefix(s[n:], "^") {
 		n++
 	}
-	for first := true; first || s[n] != ']'; first = false { // the first is a character
+	for first := true; first || s[n] != ']'; first = false { // a leading ']' is literal
 		switch {
 		case strings.HasPrefix(s[n:], "[:") && strings.Contains(s[n+2:], ":]"):
 			n += 2 + strings.Index(s[n+2:], ":]") + 2
-		case s[n] == '\\' && strings.IndexByte("dDsSwWpP", s[n+1]) >= 0: // a class, which begins no range
+		case s[n] == '\\' && strings.IndexByte("dDsSwWpP", s[n+1]) >= 0:
+			// A class cannot start a range.
 			n += escapeLen(s[n:])
 		default:
 			n += characterLen(s[n:])
-			if s[n] == '-' && s[n+1] != ']' { // the end of a range is a character, even "[" before a colon
+			// The end of a range is always a single character, even if it is a
+			// "[" before a colon.
+			if s[n] == '-' && s[n+1] != ']' {
 				n += 1 + characterLen(s[n+1:])
 			}
 		}
@@ -177,7 +192,8 @@ func classLen(s string) int {
 	return n + 1
 }
 
-// characterLen is the length of the character, escaped or not, that s begins with.
+// characterLen returns the length in bytes of the character, escaped or not, at
+// the start of s.
 func characterLen(s string) int {
 	if s[0] == '\\' {
 		return escapeLen(s)
@@ -186,7 +202,9 @@ func characterLen(s string) int {
 	return n
 }
 
-// foldedClass is the class of all bytes that a character or a class matches under (?i). Among ASCII Go's folding is RE2's.
+// foldedClass returns a character class of all bytes that atom, a character or
+// a class, matches under RE2's (?i). For ASCII characters, Go's case folding is
+// the same as RE2's.
 func foldedClass(atom string) (string, error) {
 	ascii, err := regexp.Compile(`\A(?i:` + atom + `)\z`)
 	if err != nil {

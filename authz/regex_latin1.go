@@ -12,11 +12,16 @@ import (
 	"unicode/utf8"
 )
 
-// Envoy 1.40 runs RE2 over Latin-1: every byte is one character, in the expression and in the value. So "." matches one byte of
-// "é" and not both, [é] matches either of them, and a byte that is not UTF-8 is a character like any other. Go's regexp
-// reads UTF-8. Both sides are therefore brought to characters U+0000 to U+00FF, one for each byte.
+// Envoy 1.40 runs RE2 in Latin-1 mode, in which every byte of the expression
+// and of the value is one character. So "." matches only one of the two bytes
+// of "é", [é] matches either byte, and a byte that is not valid UTF-8 is an
+// ordinary character. Go's regexp package reads UTF-8. To get RE2's behavior,
+// each byte of both the expression and the value is converted to a rune from
+// U+0000 to U+00FF.
 
-// overBytes rewrites an expression so that Go's regexp reads it as RE2 reads it in Latin-1. An error is what RE2 refuses there.
+// toLatin1Regex rewrites expr so that Go's regexp package interprets it as RE2
+// does in Latin-1 mode. It returns an error for an expression that RE2 rejects
+// in that mode.
 func toLatin1Regex(expr string) (string, error) {
 	if escape, ok := findWideEscape(expr); ok {
 		return "", fmt.Errorf("invalid escape %s: regular expressions match bytes, so the value must not exceed 255",
@@ -29,7 +34,8 @@ func toLatin1Regex(expr string) (string, error) {
 	return expandCaseFolding(expr)
 }
 
-// parseError drops the words that regexp.Compile puts before the reason.
+// trimParseError removes the "error parsing regexp" prefix from a regexp syntax
+// error.
 func trimParseError(err error) error {
 	var e *syntax.Error
 	if errors.As(err, &e) {
@@ -38,7 +44,8 @@ func trimParseError(err error) error {
 	return err
 }
 
-// charactersOf makes one character of each byte; bytesOf is the way back.
+// bytesToRunes returns a string with one rune for each byte of s. runesToBytes
+// reverses it.
 func bytesToRunes(s string) string {
 	if isASCII(s) {
 		return s
@@ -53,7 +60,7 @@ func bytesToRunes(s string) string {
 func runesToBytes(s string) string {
 	b := make([]byte, 0, len(s))
 	for _, c := range s {
-		b = append(b, byte(c)) // an expression over bytes has none above 0xff
+		b = append(b, byte(c)) // Latin-1 has no rune above 0xff
 	}
 	return string(b)
 }
@@ -67,14 +74,15 @@ func isASCII(s string) bool {
 	return true
 }
 
-// wideEscape finds an escape such as \x{100} that stands for more than a byte.
+// findWideEscape returns the first escape in expr whose value does not fit in a
+// byte, such as \x{100}. It returns false if there is none.
 func findWideEscape(expr string) (string, bool) {
 	for i := 0; i+1 < len(expr); i++ {
 		if expr[i] != '\\' {
 			continue
 		}
 		i++
-		if expr[i] == 'Q' { // up to \E all is literal
+		if expr[i] == 'Q' { // everything up to \E is literal
 			end := strings.Index(expr[i:], `\E`)
 			if end < 0 {
 				return "", false
@@ -96,7 +104,8 @@ func findWideEscape(expr string) (string, bool) {
 	return "", false
 }
 
-// matchBytes matches v byte by byte, without allocating.
+// matchLatin1 reports whether re matches v, treating each byte of v as one
+// character. It does not allocate.
 func matchLatin1(re *regexp.Regexp, v string) bool {
 	if isASCII(v) {
 		return re.MatchString(v)
@@ -105,13 +114,14 @@ func matchLatin1(re *regexp.Regexp, v string) bool {
 	defer latin1ReaderPool.Put(r)
 	r.rest = v
 	matched := re.MatchReader(r)
-	r.rest = "" // keeps nothing of the request
+	r.rest = "" // do not retain request data
 	return matched
 }
 
 var latin1ReaderPool = sync.Pool{New: func() any { return new(latin1Reader) }}
 
-// byteReader gives each byte as a character.
+// A latin1Reader is an io.RuneReader that returns each byte of a string as one
+// rune.
 type latin1Reader struct{ rest string }
 
 func (r *latin1Reader) ReadRune() (rune, int, error) {

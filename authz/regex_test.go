@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// An expression means the same whether it runs as globs or as an automaton.
+// TestRegexMatches verifies that an expression has the same meaning whether it
+// is evaluated as globs or with the regexp package.
 func TestRegexMatches(t *testing.T) {
 	for _, c := range []struct {
 		expr    string
@@ -28,10 +29,10 @@ func TestRegexMatches(t *testing.T) {
 		{`[\x80a]`, []string{"\x80"}, []string{"\x81"}},
 		{"\x80", []string{"\x80"}, []string{"\xc2\x80"}},
 		{`(?i)[^\x00-\xff]|a`, []string{"A"}, []string{"", "\x00", "\xff"}},
-		// A range may end with a bracket, which then begins no named class.
+		// A range may end with "[", which then does not start a named class.
 		{`[+-[:a:]`, []string{"+", "[", "a"}, []string{"b"}},
 		{`(?i)[Z-[:a:]]`, []string{"z]", "A]"}, []string{"z", "b]"}},
-		// None of these is an escape for more than a byte.
+		// None of these contains an escape for a value larger than a byte.
 		{`\x{ff}`, []string{"\xff"}, []string{"ÿ"}},
 		{`\a100}`, []string{"\a100}"}, []string{""}},
 		{`\Q\x{100}`, []string{`\x{100}`}, []string{""}},
@@ -71,14 +72,18 @@ func TestRegexErrorMessages(t *testing.T) {
 	}
 }
 
-// A \Q without \E takes in what anchors an automaton. That is an error, not an expression that matches nothing.
+// TestUnterminatedQuoteIsRejected verifies that a \Q without \E is an error.
+// Such a quote swallows the anchor that is appended to the expression, and must
+// not yield a pattern that matches nothing.
 func TestUnterminatedQuoteIsRejected(t *testing.T) {
 	if _, err := Regex(`[ab]\Qc`); err == nil || !strings.Contains(err.Error(), "missing closing )") {
 		t.Error(err)
 	}
 }
 
-// The longest expression compiles. About a host it has no room for (?i), and is taken as it is.
+// TestMaxLengthRegex verifies that an expression of the maximum length
+// compiles. In a host clause, adding (?i) would exceed the limit, so the
+// expression is used unchanged.
 func TestMaxLengthRegex(t *testing.T) {
 	host := strings.Repeat("a", maxRegexLength)
 	clause := &Header{Name: "host", Pattern: mustRegex(t, host)}
@@ -88,7 +93,8 @@ func TestMaxLengthRegex(t *testing.T) {
 	}
 }
 
-// Up to eight alternatives run as globs, however they come about.
+// TestGlobCountLimit verifies that an expression with up to eight alternatives
+// is compiled to globs, whichever constructs produce the alternatives.
 func TestGlobCountLimit(t *testing.T) {
 	const seven = "ab|cd|ef|gh|ij|kl|mn"
 	for expr, want := range map[string]int{
@@ -106,7 +112,9 @@ func TestGlobCountLimit(t *testing.T) {
 	}
 }
 
-// Gaps that meet are one, and so are literals. Literals with one .* between each two are read without parsing.
+// TestGlobStructure verifies that adjacent gaps and adjacent literals are
+// merged, and that literals separated by single .* wildcards are converted
+// without the regexp parser.
 func TestGlobStructure(t *testing.T) {
 	for _, c := range []struct {
 		expr  string
@@ -129,7 +137,8 @@ func TestGlobStructure(t *testing.T) {
 	}
 }
 
-// (?i) holds to the end of its group, and for letters and classes alone.
+// TestCaseFoldingScope verifies that (?i) applies until the end of its group,
+// and only to letters and character classes.
 func TestCaseFoldingScope(t *testing.T) {
 	for expr, want := range map[string]string{
 		`(?s)\Qa.\E`:          `(?s)\Qa.\E`,
@@ -156,7 +165,9 @@ func TestCaseFoldingScope(t *testing.T) {
 	}
 }
 
-// Where an escape or a class ends, as regexp/syntax reads it. In each row a space stands at that place.
+// TestEscapeAndClassLength verifies that escapeLen and classLen find the same
+// token boundaries as regexp/syntax. In each case, a space marks the end of the
+// first token.
 func TestEscapeAndClassLength(t *testing.T) {
 	for _, row := range []string{
 		`\. a`, `\d {2}`, `\é a`, `\/ 0`, `\x41 1`, `\x{41} {2}`, `\pL u`, `\PL u`, `\p{Lu} a`, `\P{Lu} a`,
@@ -178,7 +189,8 @@ func TestEscapeAndClassLength(t *testing.T) {
 	}
 }
 
-// Addresses have no case to ignore, in a host either.
+// TestIgnoreCaseKeepsAddressPatterns verifies that an address pattern still
+// matches after IgnoreCase, including in a host clause.
 func TestIgnoreCaseKeepsAddressPatterns(t *testing.T) {
 	ranges := []netip.Prefix{netip.MustParsePrefix("2001:db8::/32")}
 	p := AddressIn(ranges...).IgnoreCase()
@@ -189,7 +201,8 @@ func TestIgnoreCaseKeepsAddressPatterns(t *testing.T) {
 	}
 }
 
-// Letters are A to Z: their neighbours in ASCII have no other case.
+// TestIgnoreCaseFoldsOnlyLetters verifies that IgnoreCase folds A to Z but not
+// the adjacent ASCII characters.
 func TestIgnoreCaseFoldsOnlyLetters(t *testing.T) {
 	for text, want := range map[[2]string]bool{
 		{"AZ", "az"}: true, {"az", "AZ"}: true, {"@", "`"}: false, {"[", "{"}: false,

@@ -40,8 +40,8 @@ func (r *Request) SetIdentity(identity string) error {
 	return err
 }
 
-// isSPIFFEID reports whether id has a trust domain and a path, and nothing that
-// could be read in two ways.
+// isSPIFFEID reports whether id is a SPIFFE ID with a trust domain and a path,
+// and contains nothing that could be interpreted in two ways.
 func isSPIFFEID(id string) bool {
 	u, err := url.Parse(id)
 	if err != nil || !strings.HasPrefix(id, spiffeScheme) || strings.ContainsAny(id, "%?#@ ") {
@@ -68,8 +68,9 @@ func (s identityFilterState) FilterState(key string) (string, bool) {
 	return s.fallback.FilterState(key)
 }
 
-// identity returns the SPIFFE ID in the certificate, or "" if it has none. A
-// certificate with several IDs, or with an uppercase scheme, is ambiguous.
+// spiffeID returns the SPIFFE ID in the certificate, or "" if it has none. It
+// reports a certificate with several IDs, or with an uppercase scheme, as
+// ambiguous.
 func (p *Peer) spiffeID() (id string, ambiguous bool) {
 	if p == nil {
 		return "", false
@@ -87,9 +88,10 @@ func (p *Peer) spiffeID() (id string, ambiguous bool) {
 }
 
 // UsePeerIdentity makes the chain take the client's identity from Request.Peer
-// whenever Request.FilterState has none. By default it does so only if
+// whenever Request.FilterState has none. By default the chain does so only if
 // FilterState is nil, because Envoy treats the two as independent. Chains from
-// package policyfile have this setting. Call it before the chain is first used.
+// package policyfile have this setting. UsePeerIdentity must be called before
+// the chain is first used.
 func (c Chain) UsePeerIdentity() {
 	for _, stage := range c {
 		for _, set := range []*PolicySet{stage.Shadow, stage.Enforced} {
@@ -100,13 +102,14 @@ func (c Chain) UsePeerIdentity() {
 	}
 }
 
-// readsPeer reports whether the certificate stands in for a missing PeerPrincipal.
+// usesPeerCertificate reports whether the client certificate in r supplies the
+// identity if the filter state has no [PeerPrincipal].
 func (s *PolicySet) usesPeerCertificate(r *Request) bool {
 	return r.Peer != nil && (s.usePeerIdentity || r.FilterState == nil)
 }
 
-// identityUnknown reports whether a client without a [PeerPrincipal] may have
-// any identity.
+// isIdentityUnknown reports whether the client of r could have any identity if
+// the filter state has no [PeerPrincipal].
 func (s *PolicySet) isIdentityUnknown(r *Request) bool {
 	if r.PeerUnknown || !s.usesPeerCertificate(r) {
 		return r.PeerUnknown
@@ -116,7 +119,8 @@ func (s *PolicySet) isIdentityUnknown(r *Request) bool {
 }
 
 // SetHeaders replaces the request's headers. It accepts an http.Header or gRPC
-// metadata; names are case-insensitive. Later changes to the map have no effect.
+// metadata; names are case-insensitive. Later changes to the map have no
+// effect.
 func (r *Request) SetHeaders(headers map[string][]string) {
 	lower := make(headerMap, len(headers))
 	for _, name := range slices.Sorted(maps.Keys(headers)) {
@@ -135,7 +139,8 @@ func (h headerMap) Header(name string, i int) (string, bool) {
 	return "", false
 }
 
-// jwtFilter is the metadata namespace in which policies look for claims.
+// jwtMetadataNamespace is the metadata namespace in which policies look for JWT
+// claims.
 const jwtMetadataNamespace = "envoy.filters.http.jwt_authn"
 
 // SetClaims sets the claims of a JWT that the caller has verified, for rules
@@ -155,7 +160,8 @@ func (r *Request) SetClaims(claims map[string]any) error {
 		return nil
 	}
 	payload := &structpb.Struct{}
-	text, err := json.Marshal(claims) // JWT libraries use their own types for values.
+	// JWT libraries use their own types for values.
+	text, err := json.Marshal(claims)
 	if err == nil {
 		err = payload.UnmarshalJSON(text)
 	}

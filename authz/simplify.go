@@ -8,7 +8,9 @@ import (
 	"strings"
 )
 
-// simplify copies a clause without the nesting that generated policies are full of, such as an Or of one And of one.
+// simplify returns a validated copy of c without the redundant nesting that is
+// common in generated policies, such as an Or that contains a single And with a
+// single clause.
 func simplify(c Clause) (Clause, error) {
 	if isNil(c) {
 		return nil, errors.New("nil clause")
@@ -62,7 +64,7 @@ func simplifyAll(parts []Clause) ([]Clause, error) {
 	return simple, nil
 }
 
-// isNil reports an interface without a value, or with a nil pointer.
+// isNil reports whether v is nil or holds a nil pointer.
 func isNil(v any) bool {
 	x := reflect.ValueOf(v)
 	return !x.IsValid() || x.Kind() == reflect.Pointer && x.IsNil()
@@ -73,7 +75,8 @@ func isAlways(c Clause) bool {
 	return ok
 }
 
-// simplifyLeaf copies a leaf, so that the caller may change its own, and checks it.
+// simplifyLeaf validates the leaf clause c and returns a copy of it, so that
+// the caller may modify the original afterward.
 func simplifyLeaf(c Clause) (Clause, error) {
 	switch c := c.(type) {
 	case *Header:

@@ -5,24 +5,30 @@ import (
 	"strings"
 )
 
-// Source is the object that a policy was generated from. The zero Source is unknown.
+// A Source identifies the AuthorizationPolicy rule from which a [Policy] was
+// generated. The zero Source means that the origin is unknown.
 type Source struct {
 	Namespace string `json:"namespace"`          // of the AuthorizationPolicy
 	Name      string `json:"name"`               // of the AuthorizationPolicy
 	Rule      int    `json:"rule"`               // index into spec.rules
-	Provider  string `json:"provider,omitempty"` // the extension provider of a CUSTOM policy, else ""
+	Provider  string `json:"provider,omitempty"` // extension provider of a CUSTOM policy
 }
 
 // IsZero reports whether the source is unknown.
 func (s Source) IsZero() bool { return s == Source{} }
 
-// ParseSource reads the name that istiod gives a policy, ns[<namespace>]-policy[<name>]-rule[<index>]. A CUSTOM policy
-// has istio-ext-authz-<provider>- before it (istio-ext-authz- alone before Istio 1.30), and -deny-due-to-bad-CUSTOM-action
-// after it when its provider is bad.
+// ParseSource parses the name that istiod gives a policy,
+// ns[<namespace>]-policy[<name>]-rule[<index>]. It returns false if name does
+// not have this format.
+//
+// The name of a CUSTOM policy has the prefix istio-ext-authz-<provider>-, or
+// just istio-ext-authz- before Istio 1.30. If the provider is invalid, the name
+// also has the suffix -deny-due-to-bad-CUSTOM-action.
 func ParseSource(name string) (Source, bool) {
 	var s Source
 	if custom, ok := strings.CutPrefix(name, "istio-ext-authz"); ok && strings.HasPrefix(custom, "-") {
-		// Neither namespaces nor object names hold brackets, so the last "-ns[" is the separator.
+		// Namespaces and object names cannot contain brackets, so the last
+		// "-ns[" is the separator.
 		at := strings.LastIndex(custom, "-ns[")
 		if at < 0 {
 			return Source{}, false

@@ -5,7 +5,9 @@ import (
 	"testing"
 )
 
-// FuzzParseSource: a name that is understood is one that istiod writes, and says who wrote the policy without doubt.
+// FuzzParseSource verifies that every accepted name identifies its source
+// unambiguously: formatting the parsed Source as istiod does and parsing it
+// again yields the same Source.
 func FuzzParseSource(f *testing.F) {
 	for _, s := range []string{
 		"ns[shop]-policy[cart]-rule[0]", "istio-ext-authz-opa-ns[shop]-policy[cart]-rule[12]",

@@ -7,16 +7,21 @@ import (
 	"strings"
 )
 
-// Template is a URI path template, as envoy.extensions.path.match.uri_template.v3: literal segments, "*" for one
-// segment of at least one character, "**" for any rest, segments included. "{name=*}" and "{name}" are "*" under a
-// name, which matters only to rewriting. It is immutable.
+// A Template is a URI path template, as in
+// envoy.extensions.path.match.uri_template.v3. It consists of literal segments
+// and wildcards. "*" matches one non-empty segment, and "**" matches zero or
+// more characters, including slashes. "{name=*}" and "{name}" are named forms
+// of "*"; the name matters only for path rewriting. A Template is immutable.
 //
-// The wildcards match only the characters that RFC 3986 allows in a path segment: that is what Envoy does, so an allow by
-// template does not admit /a|b, and a deny by template does not see it, where the listener does not normalise paths.
+// As in Envoy, wildcards match only the characters that RFC 3986 allows in a
+// path segment. If the listener does not normalize paths, /a|b therefore
+// matches neither an allow nor a deny by template.
 type Template struct {
 	text string
-	// head is matched from the front: literals (which hold their slashes) and "*". rest says that "**" follows it,
-	// and tail, all literal, ends the path.
+	// leadingParts is matched against the start of the path. It consists of
+	// literals, which include their slashes, and "*" wildcards.
+	// hasMultiWildcard reports whether "**" follows it. suffix is the literal
+	// that must end the path.
 	leadingParts     []string
 	hasMultiWildcard bool
 	suffix           string
@@ -25,11 +30,12 @@ type Template struct {
 const (
 	segmentWildcard      = "*"
 	multiSegmentWildcard = "**"
-	maxVariables         = 5  // as Envoy
-	maxVariableLen       = 16 // as Envoy
+	maxVariables         = 5  // same limit as Envoy
+	maxVariableLen       = 16 // same limit as Envoy
 )
 
-// Match reports whether the path, without query and fragment, has the form of the template.
+// Match reports whether path matches the template. The path must not include a
+// query or fragment.
 func (t *Template) Match(path string) bool {
 	path, ok := strings.CutSuffix(path, t.suffix)
 	if !ok {
@@ -63,7 +69,7 @@ func (t *Template) Match(path string) bool {
 // String returns the template as written.
 func (t *Template) String() string { return t.text }
 
-// segmentLen is the length of the longest run of characters that "*" matches.
+// segmentLen returns the length of the longest prefix of s that "*" can match.
 func segmentLen(s string) int {
 	for i := range len(s) {
 		if !isSegmentByte(s[i]) {
@@ -81,8 +87,10 @@ func isSegmentByte(c byte) bool {
 	return strings.IndexByte("-._~%!$&'()*+,;:@=", c) >= 0
 }
 
-// ParseTemplate reads a template. Its limits are Envoy's: at most five variables, a wildcard is a whole segment except
-// that a literal may end the last one ("/*.html"), and no wildcard follows "**".
+// ParseTemplate parses a URI path template. It enforces the same restrictions
+// as Envoy. A template has at most five variables. A wildcard must be a whole
+// segment, except that a literal may end the last segment, as in "/*.html". No
+// wildcard may follow "**".
 func ParseTemplate(text string) (Template, error) {
 	fail := func(format string, args ...any) (Template, error) {
 		return Template{}, fmt.Errorf("path template %q: "+format, append([]any{text}, args...)...)
@@ -133,7 +141,8 @@ func ParseTemplate(text string) (Template, error) {
 	return newTemplate(text, parts)
 }
 
-// newTemplate orders the parts for matching from both ends.
+// newTemplate builds a Template from parts, splitting them into those matched
+// from the start of the path and a literal suffix.
 func newTemplate(text string, parts []string) (Template, error) {
 	t := Template{text: text}
 	parts = joinLiterals(parts)
@@ -149,7 +158,8 @@ func newTemplate(text string, parts []string) (Template, error) {
 		return t, nil
 	}
 	t.leadingParts = parts
-	// A literal right after the last wildcard would otherwise be eaten by it: /*.html
+	// Match a literal after the last wildcard as a suffix, as in /*.html.
+	// Otherwise the wildcard would consume it.
 	if at := slices.Index(parts, segmentWildcard); at >= 0 {
 		for i := len(parts) - 1; parts[i] != segmentWildcard; i-- {
 			t.suffix = parts[i] + t.suffix
@@ -184,7 +194,9 @@ func consumeLiteral(s string) (segment []string, rest string, err error) {
 	if n == 0 || n < len(s) && s[n] != '/' {
 		return nil, "", fmt.Errorf("%q is not allowed in a literal", s[n:n+1])
 	}
-	if s[0] == '*' { // after a wildcard; Envoy takes it, and means the character
+	// A "*" here follows a wildcard. Envoy accepts it and treats it as a
+	// literal character.
+	if s[0] == '*' {
 		return nil, "", errors.New("literal text in a path template must not start with *")
 	}
 	return []string{s[:n]}, s[n:], nil

@@ -22,9 +22,10 @@ func TestTemplate(t *testing.T) {
 		{"/*.html", []string{"/a.html", "/a.html.html"}, []string{"/.html", "/a/b.html"}},
 		{"/**.html", []string{"/.html", "/a/b.html"}, []string{"/a.htm"}},
 		{"/a=b/c*d", []string{"/a=b/c*d"}, []string{"/a=b/cxd"}},
-		{"/{azAZ_09}", []string{"/x"}, []string{"/"}}, // the first and the last of what a name may have
+		{"/{azAZ_09}", []string{"/x"}, []string{"/"}}, // boundary characters of a variable name
 		{"/{a}/{b=*}/{c=x/**}", []string{"/1/2/x/3/4"}, []string{"/1/2/y/3"}},
-		{"/{a}/{b}/{c}/{d}/{abcdefghijklmnop}", []string{"/1/2/3/4/5"}, []string{"/1/2/3/4"}}, // the most variables, the longest name
+		// Most variables and longest name allowed.
+		{"/{a}/{b}/{c}/{d}/{abcdefghijklmnop}", []string{"/1/2/3/4/5"}, []string{"/1/2/3/4"}},
 		{"/{Z=*/b/*}/c", []string{"/1/b/2/c"}, []string{"/1/b/c", "/1/x/2/c"}},
 		{"/{a}.html", []string{"/a.html"}, []string{"/a", "/.html"}},
 		{"/{a=b}c", []string{"/bc"}, []string{"/b", "/b/c"}},
@@ -90,7 +91,8 @@ func TestTemplateErrorMessages(t *testing.T) {
 	}
 }
 
-// A wildcard matches what RFC 3986 calls pchar, and no other byte.
+// TestWildcardMatchesOnlyPchar verifies that a wildcard matches exactly the
+// bytes that RFC 3986 defines as pchar.
 func TestWildcardMatchesOnlyPchar(t *testing.T) {
 	const pchar = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-._~%!$&'()*+,;=:@"
 	star := mustTemplate(t, "/*").Template
@@ -102,7 +104,8 @@ func TestWildcardMatchesOnlyPchar(t *testing.T) {
 	}
 }
 
-// FuzzTemplate holds the matcher against the regular expression that Envoy's documentation gives for each wildcard.
+// FuzzTemplate compares Template.Match with the regular expressions that
+// Envoy's documentation specifies for the wildcards.
 func FuzzTemplate(f *testing.F) {
 	for _, text := range []string{
 		"/", "/a/*/c", "/a/**", "/**/z", "/*/x/**/z.html", "/*.html", "/**.html", "/*/*/", "/a/",
@@ -114,7 +117,8 @@ func FuzzTemplate(f *testing.F) {
 		}
 	}
 	const class = `a-zA-Z0-9\-._~%!$&'()*+,;:@=`
-	wildcards := strings.NewReplacer(`/\*\*`, "/["+class+"/]*", `/\*`, "/["+class+"]+") // elsewhere "*" is a literal
+	// Elsewhere "*" is a literal.
+	wildcards := strings.NewReplacer(`/\*\*`, "/["+class+"/]*", `/\*`, "/["+class+"]+")
 	f.Fuzz(func(t *testing.T, text, path string) {
 		tmpl, err := ParseTemplate(text)
 		if err != nil || strings.Contains(text, "{") {

@@ -6,25 +6,36 @@ import (
 	"strings"
 )
 
-// Why is the short answer to why a set decided as it did, for a log line: the one policy that matters, and its reasons. It quotes
-// attributes of the request, as an [Explanation] does.
+// Why is a short explanation of a decision, intended for a log line. It
+// contains only the most relevant policy and its reasons. Like an
+// [Explanation], it quotes attributes of the request.
 type Why struct {
 	Decision Decision
-	// Policy is the one that decided; where none matched, the one that the request came nearest to among those that were looked
-	// at. Its Policy is "" and its Reasons are nil when none was, and its Reasons are nil when it was too large to be looked at.
+	// Policy explains the deciding policy or, if no policy matched, the
+	// examined policy that was closest to matching. If no policy was examined,
+	// Policy is the zero value. If the deciding policy has too many clauses to
+	// examine, its Reasons field is nil.
 	Policy PolicyExplanation
-	// Looked is how many policies were looked at, Policies how many there are.
+	// Looked is the number of policies that were examined. Policies is the
+	// number of policies in the set.
 	Looked, Policies int
-	// Spent is how many clauses were looked at.
+	// Spent is the number of clauses that were examined.
 	Spent int
 }
 
-// listed is how many alternatives of one attribute a Why quotes; nobody reads more in a log line.
+// maxListedAlternatives is the number of expected values of one attribute that
+// [PolicySet.Why] lists before it abbreviates the list. Longer lists are not
+// useful in a log line.
 const maxListedAlternatives = 3
 
-// Why explains one decision for no more than the given number of clauses: what is beyond them is left out, and Looked tells. Unlike
-// [PolicySet.Explain] its cost so has a bound that neither the policies nor the request can move: clauses of a policy are looked at
-// once or twice, and alternatives are quoted up to three.
+// Why returns a short explanation of the decision for r, examining at most the
+// given number of clauses. It stops at the first policy that exceeds this
+// budget, and the Looked field of the result reports how many policies it
+// examined.
+//
+// Unlike [PolicySet.Explain], Why has a cost limit that neither the policies
+// nor the request can raise. It evaluates each examined clause once or twice,
+// and abbreviates long lists of expected values to three.
 func (s *PolicySet) Why(r *Request, clauses int) Why {
 	if s == nil {
 		return Why{Decision: Decision{Allowed: true}}
@@ -66,7 +77,10 @@ func (s *PolicySet) Why(r *Request, clauses int) Why {
 	return w
 }
 
-// Decisions are all that Decide may return: that of each policy, in the order in which they are tried, and then that of no match.
+// Decisions returns an iterator over every decision that [PolicySet.Decide] can
+// return. It yields the decision of each policy in evaluation order, followed
+// by the decision for a request that matches no policy. For a nil set it yields
+// nothing.
 func (s *PolicySet) Decisions() iter.Seq[Decision] {
 	return func(yield func(Decision) bool) {
 		if s == nil {
@@ -81,7 +95,8 @@ func (s *PolicySet) Decisions() iter.Seq[Decision] {
 	}
 }
 
-// size counts a policy's clauses; false: there are more than limit.
+// countClauses returns the number of leaf clauses in p. It returns false if
+// there are more than limit.
 func (p *compiledPolicy) countClauses(limit int) (n int, ok bool) {
 	var walk func(Clause) bool
 	parts := func(list []Clause) bool {
@@ -110,7 +125,9 @@ func (p *compiledPolicy) countClauses(limit int) (n int, ok bool) {
 	return n, ok
 }
 
-// joined puts alternatives together, some of them if there are many.
+// joinAbbreviated joins all with joiner. If limit is positive and all has more
+// than limit+1 elements, it joins only the first limit elements and appends the
+// number of omitted ones.
 func joinAbbreviated(all []string, joiner string, limit int) string {
 	if limit > 0 && len(all) > limit+1 {
 		return strings.Join(all[:limit], joiner) + fmt.Sprintf("%s%d more", joiner, len(all)-limit)

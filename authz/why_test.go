@@ -9,7 +9,8 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 )
 
-// What a log line says of a denial is about the policy that the request came nearest to, wherever that stands.
+// TestWhyReportsNearestPolicy verifies that Why explains a denial by the policy
+// that was closest to matching, regardless of its position in the set.
 func TestWhyReportsNearestPolicy(t *testing.T) {
 	is := func(name string) Clause { return &Header{Name: name, Pattern: Exact("yes")} }
 	policy := func(name string, clauses ...Clause) Policy {
@@ -30,7 +31,6 @@ func TestWhyReportsNearestPolicy(t *testing.T) {
 	}
 }
 
-// The first line of an explanation is the verdict.
 func TestExplanationStartsWithDecision(t *testing.T) {
 	get := Policy{
 		Name: "get", Permissions: []Clause{&Header{Name: ":method", Pattern: Exact("GET")}},
@@ -65,7 +65,9 @@ func TestExplanationStartsWithDecision(t *testing.T) {
 	}
 }
 
-// A reason says what there is in a form that tells a boolean from the text that is wanted, and a choice that is none is a plain list.
+// TestReasonFormatting verifies that a reason distinguishes a boolean from an
+// expected string, and that an Or with one alternative is reported as a plain
+// list.
 func TestReasonFormatting(t *testing.T) {
 	claim := func(v ValueTest) Clause { return &MetadataIs{Filter: "f", Path: []string{"k"}, Value: v} }
 	text := func(s string) ValueTest { return &ValueString{Exact(s)} }
@@ -108,12 +110,13 @@ func TestReasonFormatting(t *testing.T) {
 	}
 }
 
-// Why looks at a policy only if all of its clauses are within what may be spent, wherever they stand.
+// TestWhyRespectsClauseBudget verifies that Why examines a policy only if all
+// of its clauses, at any depth, fit in the remaining budget.
 func TestWhyRespectsClauseBudget(t *testing.T) {
 	many := anyHeaderIsOne(minIndexedAlternatives)
 	for name, c := range map[string]struct {
 		clause  Clause
-		clauses int // with the one of the principal
+		clauses int // including the principal clause
 	}{
 		"one":                 {headerIsOne("a"), 2},
 		"And":                 {And{headerIsOne("a"), headerIsOne("b")}, 3},
@@ -130,7 +133,7 @@ func TestWhyRespectsClauseBudget(t *testing.T) {
 				t.Errorf("%s, with just enough: %+v", name, w)
 			}
 			want := Why{Decision: d, Policies: 1}
-			if d.Allowed { // the policy that decided is named all the same
+			if d.Allowed { // the deciding policy is still named
 				want.Policy, want.Looked = PolicyExplanation{Policy: "p", Matched: true}, 1
 			}
 			for _, clauses := range []int{0, c.clauses - 1} {
@@ -154,7 +157,8 @@ func TestWhyRespectsClauseBudget(t *testing.T) {
 	}
 }
 
-// Why quotes three alternatives, or four rather than "1 more". An explanation has all.
+// TestWhyAbbreviatesAlternatives verifies that Why lists three alternatives, or
+// four instead of "1 more", and that Explain lists all of them.
 func TestWhyAbbreviatesAlternatives(t *testing.T) {
 	for n, want := range map[int]string{
 		2: `"0" or "1"`,

@@ -5,9 +5,11 @@ import (
 	"testing"
 )
 
-// What a client sends may make a decision as slow as trying all policies, and not slower by orders of magnitude.
+// The tests in this file verify that a request can make a decision about as
+// slow as evaluating all policies, but not orders of magnitude slower.
 
-// counted counts what is asked of it.
+// countingAttributes implements Headers and FilterState, and counts the calls
+// to each.
 type countingAttributes struct {
 	mapHeaders
 	mapState
@@ -32,12 +34,13 @@ func numberedLines(prefix string, n int) []string {
 	return all
 }
 
-// A header on a hundred lines is read once, not by each policy that asks for it.
+// TestRepeatedHeaderIsReadOnce verifies that a header with a hundred lines is
+// read once per request, not once for each policy that tests it.
 func TestRepeatedHeaderIsReadOnce(t *testing.T) {
 	const policies, lines = 1_000, 100
 	var all []Policy
 	for i := range policies {
-		pattern := Contains(fmt.Sprint("z", i)) // nothing that an index could look up
+		pattern := Contains(fmt.Sprint("z", i)) // cannot be indexed
 		all = append(all, Policy{
 			fmt.Sprint("p", i), []Clause{&Header{Name: "x-a", Pattern: pattern}}, []Clause{Always{}},
 		})
@@ -51,7 +54,8 @@ func TestRepeatedHeaderIsReadOnce(t *testing.T) {
 	}
 }
 
-// Lines that all lead to the same policies do not make each be tried for each line.
+// TestRepeatedHeaderDoesNotMultiplyEvaluations verifies that policies are not
+// evaluated once per header line when all lines lead to the same policies.
 func TestRepeatedHeaderDoesNotMultiplyEvaluations(t *testing.T) {
 	const policies, lines = 1_000, 100
 	var values Or
@@ -66,7 +70,7 @@ func TestRepeatedHeaderDoesNotMultiplyEvaluations(t *testing.T) {
 			tried := &FilterStateIs{Key: "k", Pattern: Contains(fmt.Sprintf("z%03d", i))}
 			all = append(all, Policy{fmt.Sprint("p", i), []Clause{And{tried, clause}}, []Clause{Always{}}})
 		}
-		for _, policy := range []Policy{{}, all[policies/2]} { // none holds, or one does
+		for _, policy := range []Policy{{}, all[policies/2]} { // no policy matches, or one does
 			r := &countingAttributes{
 				mapHeaders: mapHeaders{"x-a": numberedLines("a", lines)}, mapState: mapState{"k": "none"},
 			}
@@ -84,7 +88,10 @@ func TestRepeatedHeaderDoesNotMultiplyEvaluations(t *testing.T) {
 	}
 }
 
-// Lines of several headers do not multiply: here by an index alone, 10^12 ways lead to a path that no policy asks for.
+// TestSeveralRepeatedHeadersDoNotMultiplyLookups verifies that the lines of
+// different headers do not multiply the search cost. Without the step limit,
+// the index would try 10^12 combinations of lines before it found that no
+// policy matches the path.
 func TestSeveralRepeatedHeadersDoNotMultiplyLookups(t *testing.T) {
 	const headers, lines = 12, 10
 	request := &Request{HTTP: true, Path: "/none", Headers: mapHeaders{}}
@@ -100,7 +107,8 @@ func TestSeveralRepeatedHeadersDoNotMultiplyLookups(t *testing.T) {
 	}
 	var all []Policy
 	for i := range 100 {
-		// An index looks up exact values first, and comes to the path at the end of every way.
+		// The index looks up exact values first, so it tests the path last in
+		// every combination.
 		clauses := And{shared, &Path{Suffix("/q")}, &Path{Contains(fmt.Sprint(i))}}
 		all = append(all, Policy{fmt.Sprint("p", i), []Clause{clauses}, []Clause{Always{}}})
 	}
@@ -114,7 +122,9 @@ func TestSeveralRepeatedHeadersDoNotMultiplyLookups(t *testing.T) {
 	}
 }
 
-// The reasons of a policy for many principals take time, and text, in proportion to them.
+// BenchmarkExplainManyPrincipals measures Explain for a policy with many
+// principals. The time and the output size should grow linearly with their
+// number.
 func BenchmarkExplainManyPrincipals(b *testing.B) {
 	for _, n := range []int{1_000, 10_000, 100_000} {
 		var principals []Clause

@@ -1,7 +1,9 @@
-// Package charts is the Helm chart as data, for tests: those are in another module, and `go test` notices changes of what a package
-// embeds, but not of files outside the module that a test happens to read.
+// Package charts embeds the Helm chart so that tests can use it. Those tests
+// are in another module. "go test" notices changes to embedded files, but not
+// changes to files outside the module that a test reads.
 //
-// People use the directory: helm install waypoint charts/waypoint.
+// To install the chart, use its directory: helm install waypoint
+// charts/waypoint.
 package charts
 
 import (
@@ -9,16 +11,18 @@ import (
 	"io/fs"
 )
 
-// The prefix all: takes the files whose names begin with _ and . too, as Helm does.
+// chartFiles holds the chart. The "all:" prefix includes files whose names
+// begin with _ or a dot, as Helm does.
 //
 //go:embed all:waypoint
 var chartFiles embed.FS
 
-// Waypoint returns the chart's directory.
+// Waypoint returns the files of the waypoint chart, rooted at the chart's
+// directory.
 func Waypoint() fs.FS {
 	sub, err := fs.Sub(chartFiles, "waypoint")
 	if err != nil {
-		panic(err) // only for a path that is not valid, and this one is constant
+		panic(err) // the path is a valid constant
 	}
 	return sub
 }

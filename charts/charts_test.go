@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// The chart, the image that it names and the program are released under one version.
+// TestVersionsMatch verifies that the chart, the image that it references and
+// the binary have the same version.
 func TestVersionsMatch(t *testing.T) {
 	found := map[string][]string{}
 	for file, pattern := range map[string]string{

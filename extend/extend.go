@@ -1,4 +1,6 @@
-// Package extend is for filters of one's own: Go code that a waypoint runs for the requests of the Services that a WasmPlugin names.
+// Package extend lets you write custom filters in Go and compile them into the
+// waypoint. A WasmPlugin resource selects the Services for whose requests a
+// filter runs.
 //
 //	func main() {
 //		program.Main(extend.Middleware("tenant", func(c struct{ Header string }) func(http.Handler) http.Handler {
@@ -14,10 +16,14 @@
 //		}))
 //	}
 //
-// Package extend/program has the whole command line with these filters in it; extendtest runs one in a test. docs/guides/extensions.md shows how an object of Kubernetes
-// chooses and configures them.
+// Package extend/program provides the complete waypoint command line with your
+// filters included, and package extendtest runs a filter in a test.
+// docs/guides/extensions.md shows how to select and configure filters with a
+// Kubernetes resource.
 //
-// [Middleware] takes what is written for net/http. [Filter] is cheaper, and sees heads only. Both know the client: see [Of].
+// [Middleware] creates a filter from net/http middleware. [Filter] creates a
+// faster filter that sees only headers. Both kinds can access the client's
+// identity; for middleware, see [Of].
 //
 // A filter sees each request exactly once. When a filter is added or its
 // configuration changes, the Service's in-flight requests may continue for the
@@ -38,14 +44,16 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// Extension is a filter that a program has, by its name. It is immutable.
+// An Extension is a named custom filter that is compiled into the binary.
+// Create one with [Middleware] or [Filter]. It is immutable.
 type Extension struct {
 	name        string
 	newInstance func(config []byte) (*Instance, error)
 	collectors  []prometheus.Collector
 }
 
-// Name is what a WasmPlugin calls it: oci://gowaypoint.invalid/NAME.
+// Name returns the extension's name. A WasmPlugin refers to the extension as
+// oci://gowaypoint.invalid/NAME.
 func (e Extension) Name() string { return e.name }
 
 // WithCollectors returns a copy of e that adds the collectors to the proxy's
@@ -57,56 +65,85 @@ func (e Extension) WithCollectors(collectors ...prometheus.Collector) Extension 
 	return e
 }
 
-// Collectors returns the collectors that WithCollectors has added.
+// Collectors returns the collectors that were added with
+// [Extension.WithCollectors].
 func (e Extension) Collectors() []prometheus.Collector { return slices.Clone(e.collectors) }
 
-// New makes the filter for one place in the configuration, where config, JSON, is its pluginConfig; empty: there is none. It is for the proxy and for
-// extendtest.
+// New creates an instance of the filter for one use in the configuration.
+// config is the WasmPlugin's pluginConfig as JSON, or empty if there is none.
+// New returns an error if config is invalid. It is meant to be called by the
+// proxy and by package extendtest.
 func (e Extension) New(config []byte) (*Instance, error) { return e.newInstance(config) }
 
-// Instance is a filter in one place. One of its fields is set. It serves many requests at the same time.
+// An Instance is an [Extension] that has been configured by one WasmPlugin.
+// Only one of its fields is set. An Instance handles many requests
+// concurrently.
 type Instance struct {
 	Middleware func(http.Handler) http.Handler
 	Hooks      Hooks
 }
 
-// Hooks see the heads of requests and of their answers.
+// Hooks holds the callbacks of a [Filter], which inspect and modify request and
+// response headers.
 type Hooks struct {
-	// Request sees a request before it is sent on. A Reply ends it: the client gets that answer. nil: it goes on.
+	// Request is called before a request is forwarded. If it returns a [Reply],
+	// the client receives that reply and the request is not forwarded. If it
+	// returns nil, the request continues.
 	Request func(*Request) *Reply
-	// Response sees the head of the answer, be it the endpoint's or one of the proxy's own; nil: nobody looks.
+	// Response, if non-nil, is called with the response headers, both for a
+	// response from the endpoint and for a local reply from the proxy.
 	Response func(*Request, *Response)
 }
 
-// Reply is an answer in the place of the endpoint's.
+// A Reply is a response that a filter sends to the client instead of forwarding
+// the request.
 type Reply struct {
-	// Status is that of HTTP; 0: 403. A client of gRPC gets the status that gRPC maps it to.
+	// Status is the HTTP status code. If it is zero, 403 is used. A gRPC client
+	// receives the gRPC status to which the code maps.
 	Status int
-	// Body is text/plain, unless Header has another content-type.
+	// Body is the response body. Its content type is text/plain unless Header
+	// specifies another.
 	Body   string
 	Header http.Header
-	// Why goes to the access log, as the details of the answer, with "_" for spaces; empty: the extension's name.
+	// Why is written to the access log as the response code details, with
+	// spaces replaced by underscores. If it is empty, the extension's name is
+	// used.
 	Why string
-	// RateLimited marks the reply as the result of a rate limit. It gets the response
-	// flag RL, the details and the failure cause "rate_limited", and the gRPC status
-	// RESOURCE_EXHAUSTED. Why then appears only in the proxy's log and the admin UI.
+	// RateLimited marks the reply as the result of a rate limit. It gets the
+	// response flag RL, the details and the failure cause "rate_limited", and
+	// the gRPC status RESOURCE_EXHAUSTED. Why then appears only in the proxy's
+	// log and the admin UI.
 	RateLimited bool
 }
 
-// Middleware makes a filter of a middleware for net/http: next is the rest of the waypoint, with the endpoint behind it. name has lower-case letters, digits and
-// hyphens. configure is called once for each WasmPlugin, with its pluginConfig: fields are found as by encoding/json, a key that has none refuses the plugin,
-// and so does a method Validate() error of C.
+// Middleware returns an extension that runs net/http middleware. The
+// middleware's next handler runs the rest of the waypoint's filters and
+// forwards the request to the endpoint. name must consist of lowercase letters,
+// digits and hyphens; otherwise Middleware panics.
 //
-// What the middleware writes without asking next is sent when it returns; more than 1 MiB is a 500. If it wraps the ResponseWriter, it sees the answer's body. A
-// panic is a 500 for its request. r.Context ends with the request.
+// configure is called once for each WasmPlugin, with the plugin's pluginConfig
+// decoded into a C by encoding/json. The plugin is rejected if pluginConfig has
+// an unknown key, if C has a method Validate() error that returns an error, or
+// if configure panics.
 //
-// A panic in configure rejects the plugin. If the request is traced, r.Context
-// holds the waypoint's span, so OpenTelemetry instrumentation creates its children
-// with the global TracerProvider.
+// A response that the middleware writes without calling next is buffered and
+// sent when the middleware returns. If it exceeds 1 MiB, the client receives a 500.
+// The middleware sees the endpoint's response body if it wraps the
+// ResponseWriter. A panic causes a 500 for that request only.
 //
-// next may be asked once, on any goroutine, with a context that is derived from r's. When a deadline of that context passes, or the middleware returns before next
-// has, the endpoint is no longer waited for: [http.TimeoutHandler] works. If the endpoint's answer breaks off, next panics with [http.ErrAbortHandler], as
-// httputil.ReverseProxy does; on a goroutine that the middleware has started it returns. The client sees either as a failure.
+// The request's context is canceled when the request ends. If the request is
+// traced, the context holds the waypoint's span, so OpenTelemetry
+// instrumentation creates child spans with the global TracerProvider.
+//
+// next may be called at most once, from any goroutine, with a context derived
+// from the request's. The proxy stops waiting for the endpoint when that
+// context's deadline passes or when the middleware returns before next does, so
+// [http.TimeoutHandler] works.
+//
+// If the endpoint's response is truncated, next panics with
+// [http.ErrAbortHandler], as httputil.ReverseProxy does. On a goroutine that
+// the middleware started, next returns instead. In both cases the client sees a
+// failure.
 func Middleware[C any](name string, configure func(C) func(http.Handler) http.Handler) Extension {
 	return newExtension(name, func(c C) (*Instance, error) {
 		m := configure(c)
@@ -117,7 +154,9 @@ func Middleware[C any](name string, configure func(C) func(http.Handler) http.Ha
 	})
 }
 
-// Filter makes a filter that sees heads only, and costs least. name and configure are as for [Middleware].
+// Filter returns an extension that sees only request and response headers,
+// which is the cheapest kind of filter. name and configure are used as in
+// [Middleware].
 func Filter[C any](name string, configure func(C) Hooks) Extension {
 	return newExtension(name, func(c C) (*Instance, error) { return &Instance{Hooks: configure(c)}, nil })
 }
@@ -147,62 +186,80 @@ func newExtension[C any](name string, configure func(C) (*Instance, error)) Exte
 	}}
 }
 
-// Workload is who sends a request, as the mesh knows it. Its fields are empty where that does not.
+// A Workload describes the client that sent a request. A field is empty if the
+// mesh does not know its value.
 type Workload struct {
-	// Identity is the client's by its certificate, such as spiffe://cluster.local/ns/shop/sa/web.
+	// Identity is the SPIFFE ID in the client's certificate, such as
+	// spiffe://cluster.local/ns/shop/sa/web.
 	Identity string
-	// Namespace, Name (of the Deployment, say), Pod, App and Version are those of workload discovery.
+	// Namespace, Name, Pod, App and Version are provided by workload discovery.
+	// Name is the workload's name, for example that of its Deployment.
 	Namespace, Name, Pod, App, Version string
 	// Address is the client's IP address.
 	Address string
 }
 
-// Message is the head of a request or of an answer. Names of headers are found in any letter case. Only the call that gets it may use it.
+// A Message provides access to the headers of a request or response. Header
+// names are case-insensitive. A Message is valid only during the call that
+// receives it.
 type Message interface {
-	// Header returns all lines of a header, joined by commas; empty: there is none.
+	// Header returns all values of the named header, joined by commas. It
+	// returns "" if the header is absent.
 	Header(name string) string
-	// SetHeader puts one line in the place of all of that name. A value with a line break, and headers that say where a message ends, are left out: the
-	// proxy frames messages itself.
+	// SetHeader replaces all values of the named header with value. It ignores
+	// a value that contains a line break. It also ignores headers that control
+	// message framing, because the proxy frames messages itself.
 	SetHeader(name, value string)
 	AddHeader(name, value string)
 	DelHeader(name string)
 }
 
-// Request is a request on its way. The proxy makes it; it may have more methods in later releases.
+// A Request is an HTTP request that the proxy is processing. The proxy creates
+// it, and later releases may add methods.
 type Request struct{ Exchange }
 
-// Exchange is what the proxy knows of a request. Programs only call it; it may grow.
+// Exchange provides access to a request and to the proxy's information about
+// it. Extensions should call its methods but not implement it, because later
+// releases may add methods.
 type Exchange interface {
 	Message
 	Method() string
-	// Path has the query, and is as clients send it, after the normalisation that the mesh has configured.
+	// Path returns the request path including the query, as the client sent it
+	// but after the normalization that the mesh configures.
 	Path() string
 	Host() string
-	// SetPath and SetHost change what the endpoint gets, and what policies see that come later. The route stays the one that was chosen, unless Reroute is
-	// called.
+	// SetPath and SetHost change the path and host that the endpoint receives
+	// and that later policies see. They do not change the selected route unless
+	// Reroute is called.
 	SetPath(path string)
 	SetHost(host string)
 	Reroute()
-	// Client is who sent the request.
+	// Client returns the workload that sent the request.
 	Client() Workload
-	// Route is the name of the route that the request takes; empty: there is none, or it has none.
+	// Route returns the name of the request's route. It returns "" if no route
+	// matched or the route has no name.
 	Route() string
-	// Logger writes to the proxy's log, with the extension's name.
+	// Logger returns a logger that writes to the proxy's log and includes the
+	// extension's name.
 	Logger() *slog.Logger
 }
 
-// Response is the head of an answer.
+// A Response provides access to the status and headers of a response.
 type Response struct {
 	Message
-	// Status may be changed.
+	// Status is the HTTP status code. A hook may change it.
 	Status int
 }
 
-// ContextKey is the key of the *Request in the context of an http.Request. It is for the proxy; others call [Of].
+// ContextKey is the key under which the proxy stores the *Request in an
+// http.Request's context. Extensions should call [Of] instead of using it.
 type ContextKey struct{}
 
-// Of returns what the proxy knows of a request that a middleware sees, by its context; nil: it came another way. What a middleware changes it changes in the
-// http.Request. The result must not be used after the middleware has returned.
+// Of returns the proxy's [Request] for an http.Request that was passed to a
+// middleware. It finds the Request through r's context, and returns nil if r
+// did not originate in the proxy. A middleware should make its changes to the
+// http.Request instead of the result. The result must not be used after the
+// middleware has returned.
 func Of(r *http.Request) *Request {
 	q, _ := r.Context().Value(ContextKey{}).(*Request)
 	return q

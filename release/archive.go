@@ -10,7 +10,8 @@ import (
 	"os"
 )
 
-// archives packs each binary with its documents.
+// writeArchives writes an archive for each target, containing the binary and
+// docs.
 func (r *release) writeArchives(docs []document) error {
 	for _, t := range r.targets {
 		binary, err := os.ReadFile(r.binaryPath(t))
@@ -33,7 +34,8 @@ func (r *release) writeArchives(docs []document) error {
 	return nil
 }
 
-// each calls add for the program and its documents.
+// forEachArchiveFile calls add for the binary and for each document that
+// belongs in an archive.
 func forEachArchiveFile(
 	binaryName string, binary []byte, docs []document, add func(name string, mode fs.FileMode, data []byte) error,
 ) error {

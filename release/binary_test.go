@@ -11,7 +11,9 @@ import (
 	"testing"
 )
 
-// The archives are unpacked with the programs that users have. Each binary is for its platform and needs no library; those that can run here do their main jobs.
+// TestArchives unpacks each archive with standard tools and verifies that its
+// binary is built for the right platform. Linux binaries must also be static
+// and pass a smoke test.
 func TestArchives(t *testing.T) {
 	for _, target := range releasedTargets(t) {
 		t.Run(target.os+"_"+target.arch, func(t *testing.T) {
@@ -67,7 +69,8 @@ func TestArchives(t *testing.T) {
 	}
 }
 
-// static fails unless the binary is for the architecture and needs no loader.
+// checkStaticELF fails the test unless binary is built for arch and is
+// statically linked.
 func checkStaticELF(t *testing.T, binary, arch string) {
 	t.Helper()
 	f, err := elf.Open(binary)
@@ -85,7 +88,8 @@ func checkStaticELF(t *testing.T, binary, arch string) {
 	}
 }
 
-// signed tells whether a program has a signature, if only one that names nobody.
+// hasCodeSignature reports whether the Mach-O file f has a code signature,
+// which may be an ad hoc signature.
 func hasCodeSignature(f *macho.File) bool {
 	const codeSignature = 0x1d // LC_CODE_SIGNATURE
 	for _, l := range f.Loads {
@@ -96,7 +100,8 @@ func hasCodeSignature(f *macho.File) bool {
 	return false
 }
 
-// emulated is the command that runs a binary here: that of another architecture under QEMU.
+// commandForArch returns the command that runs binary on this machine. It uses
+// QEMU if arch is not the machine's architecture.
 func commandForArch(t *testing.T, binary, arch string) []string {
 	t.Helper()
 	if arch == runtime.GOARCH {
@@ -115,7 +120,9 @@ spec:
   rules: [{to: [{operation: {methods: [GET]}}]}]
 `
 
-// works runs what a new user runs first: the version, a test of a policy, and the demo with a request that is allowed and one that is not.
+// smokeTest runs the commands that a new user tries first. It prints the
+// version, checks a policy, and runs the demo with an allowed and a denied
+// request.
 func smokeTest(t *testing.T, version string, command ...string) {
 	t.Helper()
 	if got := mustRun(t, append(command, "version")...); !strings.HasPrefix(got, "gowaypoint "+version+" (revision ") ||

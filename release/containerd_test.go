@@ -10,7 +10,9 @@ import (
 	"time"
 )
 
-// A containerd of the test's own takes the image with the command that `kind load image-archive` gives to a node. Docker's newer image store is containerd too.
+// TestContainerdImportsImage starts a private containerd and imports the image
+// with the command that "kind load image-archive" runs on a node. Docker's
+// newer image store is also based on containerd.
 func TestContainerdImportsImage(t *testing.T) {
 	if os.Getuid() != 0 && os.Getenv("CI") != "true" {
 		t.Skip("NOT TRIED: containerd needs root")

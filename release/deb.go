@@ -12,9 +12,9 @@ import (
 	"github.com/goreleaser/nfpm/v2/files"
 )
 
-// packages makes a .deb for each architecture.
+// writeDebPackages writes a Debian package for each Linux architecture.
 func (r *release) writeDebPackages(docs []document) error {
-	// nfpm takes files from the disk.
+	// nfpm reads package contents from disk.
 	dir := filepath.Join(r.workDir, "package")
 	var contents files.Contents
 	for i, d := range docs {

@@ -8,7 +8,9 @@ import (
 	"testing"
 )
 
-// The packages are installed by dpkg, as root into a folder that is a system of its own, and the program works from there.
+// TestDebianPackage verifies that the binary works when installed from each
+// package. As root, the test installs the package with dpkg into a separate
+// root directory. Otherwise it only extracts the package.
 func TestDebianPackage(t *testing.T) {
 	dpkg := requireTool(t, "dpkg", "dpkg")
 	for _, arch := range linuxArchitectures(releasedTargets(t)) {

@@ -18,14 +18,15 @@ import (
 	"strings"
 )
 
-// document is a file that comes with the binary.
+// A document is a file that is shipped with the binary.
 type document struct {
-	archivePath string // its path in an archive
-	installPath string // its path in a package; "" is none
+	archivePath string // path within a release archive
+	installPath string // path in a Debian package; may be empty
 	data        []byte
 }
 
-// documents are the man pages, the completions and what licences ask to be told.
+// collectDocuments returns the README, man pages, shell completions and license
+// texts that are shipped with the binary.
 func (r *release) collectDocuments(ctx context.Context) ([]document, error) {
 	var all []document
 	for _, name := range []string{"LICENSE", "README.md"} {
@@ -35,7 +36,8 @@ func (r *release) collectDocuments(ctx context.Context) ([]document, error) {
 		}
 		all = append(all, document{archivePath: name, data: absolutizeLinks(data, r.version)})
 	}
-	// A binary for this machine tells about itself.
+	// Build a binary for this machine to generate the man pages and
+	// completions.
 	host, pages := filepath.Join(r.workDir, "waypoint"), filepath.Join(r.workDir, "man")
 	if _, err := r.runCommand(ctx, nil, "go", "build", "-trimpath", "-tags", "grpcnotrace,man", "-ldflags",
 		"-s -w -X github.com/gowaypoint/gowaypoint/extend/program.version="+r.version, "-o", host,
@@ -82,21 +84,22 @@ func (r *release) collectDocuments(ctx context.Context) ([]document, error) {
 	}), nil
 }
 
-// relative is a link of a page to another file of the checkout.
+// relativeLink matches a Markdown link to another file in the checkout.
 var relativeLink = regexp.MustCompile(`\]\(([^):#]+)((?:#[^)]*)?)\)`)
 
-// relativeImage matches an image whose file is in the checkout.
+// relativeImage matches a Markdown image whose file is in the checkout.
 var relativeImage = regexp.MustCompile(`(!\[[^\]]*\])\(([^):#]+)\)`)
 
-// linked rewrites a page's relative links to the release's tag on GitHub,
-// because an archive does not contain the other files. Images need the raw
-// file rather than GitHub's page for it.
+// absolutizeLinks rewrites a page's relative links to point to the release's
+// tag on GitHub, because an archive does not contain the other files. Images
+// need the raw file rather than GitHub's page for it.
 func absolutizeLinks(page []byte, version string) []byte {
 	page = relativeImage.ReplaceAll(page, []byte("$1(https://github.com/gowaypoint/gowaypoint/raw/v"+version+"/$2)"))
 	return relativeLink.ReplaceAll(page, []byte("](https://github.com/gowaypoint/gowaypoint/blob/v"+version+"/$1$2)"))
 }
 
-// modules are those that are linked into any of the binaries, sorted by path.
+// linkedModules returns the modules that are linked into any of the binaries,
+// sorted by path.
 func (r *release) linkedModules() ([]*debug.Module, error) {
 	all := map[string]*debug.Module{}
 	for _, t := range r.targets {
@@ -115,10 +118,12 @@ func (r *release) linkedModules() ([]*debug.Module, error) {
 	return slices.SortedFunc(maps.Values(all), func(a, b *debug.Module) int { return cmp.Compare(a.Path, b.Path) }), nil
 }
 
-// aboutRights are the names of files that have to come with a program.
+// licenseFilePattern matches the names of the license and notice files that
+// must be distributed with a binary.
 var licenseFilePattern = regexp.MustCompile(`(?i)^(licen[sc]e|copying|notice)`)
 
-// rights are a module's files about licences, by name.
+// licenseFiles returns the license and notice files of each of the modules,
+// keyed by module path.
 func (r *release) licenseFiles(ctx context.Context, modules []*debug.Module) (map[string][]document, error) {
 	args := []string{"go", "mod", "download", "-json"}
 	for _, m := range modules {
@@ -161,7 +166,8 @@ func (r *release) licenseFiles(ctx context.Context, modules []*debug.Module) (ma
 	return out, nil
 }
 
-// licences are the texts of the modules that are linked in, as these ask for.
+// thirdPartyLicenses returns the concatenated license texts of all linked
+// modules, which those licenses require to be distributed.
 func (r *release) thirdPartyLicenses(ctx context.Context) ([]byte, error) {
 	modules, err := r.linkedModules()
 	if err != nil {

@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// The README of an archive leads to files that are elsewhere.
+// TestAbsolutizeLinks verifies that the links in an archive's README work,
+// although their targets are not in the archive.
 func TestAbsolutizeLinks(t *testing.T) {
 	got := string(absolutizeLinks([]byte("[a](docs/a.md#b) [c](https://example.org/c.md) [d](#d) [e](LICENSE)"),
 		"1.2.3"))

@@ -12,18 +12,20 @@ import (
 	"testing"
 )
 
-// content is the part of a manifest that the tests look at.
+// An ociManifest holds the fields of an OCI manifest that the tests check.
 type ociManifest struct {
 	Config struct{ MediaType, Digest string }
 	Layers []struct{ MediaType, Digest string }
 }
 
-// blob is a file of what skopeo has copied to a folder: it is named after its digest, which skopeo has compared.
+// blobPath returns the path of a blob in a directory that skopeo has written.
+// The file is named after its digest, which skopeo has verified.
 func blobPath(dir, digest string) string {
 	return filepath.Join(dir, strings.TrimPrefix(digest, "sha256:"))
 }
 
-// indexed is how many images the index lists. An image for one architecture has no index.
+// indexEntryCount returns the expected number of images in the index. It
+// returns 0 for a single architecture, because such an image has no index.
 func indexEntryCount(t *testing.T) int {
 	t.Helper()
 	if n := len(linuxArchitectures(releasedTargets(t))); n > 1 {
@@ -32,7 +34,10 @@ func indexEntryCount(t *testing.T) int {
 	return 0
 }
 
-// skopeo reads the archive as podman does, each platform alone and both as an index, and in the older form that `docker load` takes. What comes out starts as a container would.
+// TestImageLoadsAndRuns reads the image archive with skopeo, which shares its
+// code with podman. It reads the whole index, each platform, and the older
+// format that "docker load" accepts. It then runs the extracted binary as a
+// container would.
 func TestImageLoadsAndRuns(t *testing.T) {
 	skopeo := requireTool(t, "skopeo", "skopeo")
 	archive, version := releaseArtifact(t, "gowaypoint_VERSION_image.tar")
@@ -87,10 +92,11 @@ func TestImageLoadsAndRuns(t *testing.T) {
 	}
 }
 
-// contained runs the image's program with nothing but the image around it, as the image's user.
+// runInChroot runs the image's binary as the image's user, in a chroot that
+// contains only the image's files.
 func runInChroot(t *testing.T, root, version string) {
 	t.Helper()
-	if err := os.Chmod(root, 0o755); err != nil { //nolint:gosec // the image's user has to enter
+	if err := os.Chmod(root, 0o755); err != nil { // the image's user needs access
 		t.Fatal(err)
 	}
 	c := exec.CommandContext(t.Context(), "/usr/local/bin/pilot-agent", "version", "--short")
@@ -102,7 +108,7 @@ func runInChroot(t *testing.T, root, version string) {
 	}
 }
 
-// `make image` works for a machine of another kind.
+// TestMakeImage verifies that "make image" can build for another architecture.
 func TestMakeImage(t *testing.T) {
 	arch := linuxArchitectures(releasedTargets(t))
 	other := arch[len(arch)-1]
@@ -117,7 +123,8 @@ func TestMakeImage(t *testing.T) {
 	}
 }
 
-// The chart's artefact is the packed chart. e2e/chart has Helm open such a package.
+// TestChartArtifact verifies that the OCI artifact contains the packed chart.
+// e2e/chart tests such a package with Helm.
 func TestChartArtifact(t *testing.T) {
 	skopeo := requireTool(t, "skopeo", "skopeo")
 	packed, version := releaseArtifact(t, "waypoint-VERSION.tgz")

@@ -32,8 +32,9 @@ func main() {
 }
 `
 
-// A program elsewhere imports the library by the address that the documents give, and the command is installed by it. That address leads to a clone of this checkout:
-// to its commit, without what is not in it.
+// TestInstallAndImportFromGit verifies that the command can be installed, and
+// the library imported, by the documented module path. The test redirects that
+// path to a clone of this checkout, so uncommitted changes are not included.
 func TestInstallAndImportFromGit(t *testing.T) {
 	home := t.TempDir()
 	clone := filepath.Join(home, "gowaypoint.git")
@@ -43,7 +44,8 @@ func TestInstallAndImportFromGit(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(home, "gitconfig"), []byte(config), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	// Our module comes from git alone, the others from where they always do. With the release's flags, what it has compiled is of use.
+	// This module is fetched only from git, and other modules from their usual
+	// source. Using the release's build flags reuses its build cache.
 	env := []string{
 		"GIT_CONFIG_GLOBAL=" + filepath.Join(home, "gitconfig"), "GOPRIVATE=github.com/gowaypoint",
 		"GOFLAGS=-trimpath " + os.Getenv("GOFLAGS"), "GOWORK=off", "GOBIN=" + filepath.Join(home, "bin"),

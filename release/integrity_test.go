@@ -13,7 +13,8 @@ import (
 	"github.com/spdx/tools-golang/spdxlib"
 )
 
-// Somebody else who makes the release of the same commit, in another folder, gets the same bytes.
+// TestReproducible verifies that building the same commit in another directory
+// yields identical artifacts.
 func TestReproducible(t *testing.T) {
 	sums, version := releaseArtifact(t, "SHA256SUMS")
 	root := ".."
@@ -48,7 +49,8 @@ func TestChecksums(t *testing.T) {
 	}
 }
 
-// The list of parts is valid SPDX, and names what the binary has.
+// TestSBOM verifies that the SBOM is valid SPDX and lists the binary's main
+// dependencies with their licenses.
 func TestSBOM(t *testing.T) {
 	file, version := releaseArtifact(t, "gowaypoint_VERSION.spdx.json")
 	doc, err := json.Read(bytes.NewReader(readFile(t, file)))

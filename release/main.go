@@ -37,27 +37,28 @@ func main() {
 	}
 }
 
-// release is one run.
+// A release holds the settings of one run of the command.
 type release struct {
-	checkoutDir string // the checkout
-	outDir      string // where the result goes
-	workDir     string // what only this run needs
+	checkoutDir string
+	outDir      string
+	workDir     string // temporary directory for this run
 	version     string
 	date        time.Time
 	targets     []target
 }
 
-// target is a platform that binaries are made for.
+// A target is a platform for which a binary is built.
 type target struct{ os, arch string }
 
-// all are the platforms of a release.
+// allTargets lists the platforms of a full release.
 var allTargets = []target{
 	{"linux", "amd64"}, {"linux", "arm64"}, {"darwin", "amd64"}, {"darwin", "arm64"}, {"windows", "amd64"},
 }
 
 func (t target) String() string { return t.os + "/" + t.arch }
 
-// chosen are the platforms of a list, in the order of a release; all for an empty one.
+// parseTargets parses a comma-separated list of platforms and returns them in
+// the order of [allTargets]. An empty list selects all platforms.
 func parseTargets(list string) ([]target, error) {
 	if list == "" {
 		return allTargets, nil
@@ -95,7 +96,7 @@ func run(ctx context.Context, targets []target, root, out, version string) error
 		return err
 	}
 	if err := errors.Join(os.RemoveAll(r.outDir),
-		os.MkdirAll(r.outDir, 0o755)); err != nil { //nolint:gosec // a release is for everybody
+		os.MkdirAll(r.outDir, 0o755)); err != nil { // the release is public
 		return err
 	}
 	if err := r.buildBinaries(ctx); err != nil {
@@ -120,7 +121,8 @@ func run(ctx context.Context, targets []target, root, out, version string) error
 	return nil
 }
 
-// epoch is the time that all files get.
+// sourceDateEpoch returns the timestamp for all files of the release. It is
+// SOURCE_DATE_EPOCH if that is set, and otherwise the commit time.
 func (r *release) sourceDateEpoch(ctx context.Context) (time.Time, error) {
 	text := os.Getenv("SOURCE_DATE_EPOCH")
 	if text == "" {
@@ -133,7 +135,8 @@ func (r *release) sourceDateEpoch(ctx context.Context) (time.Time, error) {
 	return time.Unix(seconds, 0).UTC(), err
 }
 
-// command runs a program in the checkout, and returns its output.
+// runCommand runs a command in the checkout, with env added to its environment,
+// and returns its standard output.
 func (r *release) runCommand(ctx context.Context, env []string, args ...string) (string, error) {
 	c := exec.CommandContext(ctx, args[0], args[1:]...)
 	c.Dir, c.Env = r.checkoutDir,
@@ -161,7 +164,8 @@ func (t target) binaryName() string {
 func (r *release) buildBinaries(ctx context.Context) error {
 	for _, t := range r.targets {
 		fmt.Printf("building for %s\n", t)
-		// The commit is in the binary, for `waypoint version`. Where git cannot tell it, the build fails.
+		// The binary embeds the commit for "waypoint version". The build fails
+		// if git cannot determine the commit.
 		_, err := r.runCommand(ctx, []string{"GOOS=" + t.os, "GOARCH=" + t.arch},
 			"go", "build", "-trimpath", "-tags=grpcnotrace", "-buildvcs=true", "-ldflags",
 			"-s -w -X github.com/gowaypoint/gowaypoint/extend/program.version="+r.version, "-o", r.binaryPath(t),
@@ -178,7 +182,8 @@ func (r *release) writeImage(ctx context.Context) error {
 		"go", "run", "-trimpath", "./charts/image", "-tag", "gowaypoint/waypoint:" + r.version, "-out",
 		r.artifactPath("image.tar"),
 	}
-	// Docker's older store gives the name to the last one, and amd64 is what most of its machines are.
+	// Docker's older image store gives the name to the last image. Put amd64
+	// last, because most Docker hosts use it.
 	for _, arch := range slices.Backward(linuxArchitectures(r.targets)) {
 		args = append(args, "-binary", r.binaryPath(target{"linux", arch}))
 	}
@@ -186,7 +191,8 @@ func (r *release) writeImage(ctx context.Context) error {
 	return err
 }
 
-// architectures are those of the Linux platforms: what packages and the image are made for.
+// linuxArchitectures returns the architectures of the Linux platforms in
+// targets. Packages and the image are built for these.
 func linuxArchitectures(targets []target) (names []string) {
 	for _, t := range targets {
 		if t.os == "linux" {
@@ -203,7 +209,8 @@ func (r *release) writeChart(ctx context.Context) error {
 	return err
 }
 
-// file is the path of a part of the release.
+// artifactPath returns the output path of the artifact whose name ends in
+// suffix.
 func (r *release) artifactPath(suffix string) string {
 	return filepath.Join(r.outDir, "gowaypoint_"+r.version+"_"+suffix)
 }
@@ -225,7 +232,7 @@ func (r *release) writeChecksums() error {
 	return writeArtifact(filepath.Join(r.outDir, "SHA256SUMS"), []byte(sums.String()))
 }
 
-// write writes a file of the release, which everybody may read.
+// writeArtifact writes a world-readable file of the release.
 func writeArtifact(name string, data []byte) error {
-	return os.WriteFile(name, data, 0o644) //nolint:gosec // a release is no secret
+	return os.WriteFile(name, data, 0o644) // the release is public
 }

@@ -13,7 +13,9 @@ import (
 	"time"
 )
 
-// README's first screen works in a fresh clone: the demo is asked from its first moment, answers as the page says, and ends by Ctrl-C.
+// TestReadmeQuickStart runs the README's first commands in a fresh clone. It
+// sends requests to the demo as soon as the demo starts, expects the documented
+// responses, and stops the demo with Ctrl-C.
 func TestReadmeQuickStart(t *testing.T) {
 	page, err := os.ReadFile("../README.md")
 	if err != nil {
@@ -33,11 +35,12 @@ func TestReadmeQuickStart(t *testing.T) {
 	var demoOutput strings.Builder
 	demo := exec.CommandContext(t.Context(), "make", "demo")
 	demo.Dir, demo.Stdout, demo.Stderr = clone, &demoOutput, &demoOutput
-	demo.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // as on a terminal, Ctrl-C is for all of them
+	demo.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C signals the whole process group
 	if err := demo.Start(); err != nil {
 		t.Fatal(err)
 	}
-	defer func() { _ = syscall.Kill(-demo.Process.Pid, syscall.SIGKILL) }() // after a failure; otherwise nobody is left
+	// Only needed if the test fails.
+	defer func() { _ = syscall.Kill(-demo.Process.Pid, syscall.SIGKILL) }()
 	requests := regexp.MustCompile(
 		`(?m)^curl (?:-X (\w+) )?(http://127\.0\.0\.1:8080\S*) +# (\d+): (.*)$`).FindAllStringSubmatch(screen, -1)
 	if len(requests) != 2 {
@@ -52,7 +55,7 @@ func TestReadmeQuickStart(t *testing.T) {
 	if err := syscall.Kill(-demo.Process.Pid, syscall.SIGINT); err != nil {
 		t.Fatal(err)
 	}
-	_ = demo.Wait() // make ends by the signal
+	_ = demo.Wait() // make exits because of the signal
 	if text := demoOutput.String(); strings.Contains(text, "panic") || strings.Contains(text, "\nError") {
 		t.Errorf("it ends with\n%s", text)
 	}
@@ -64,10 +67,12 @@ func TestReadmeQuickStart(t *testing.T) {
 	}
 }
 
-// answer is the first that comes, with its status.
+// awaitResponse retries a request until it gets a response, and returns the
+// status followed by the start of the body.
 func awaitResponse(t *testing.T, method, url string) string {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute) // a build from nothing
+	// Enough for a build with an empty cache.
+	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
 	defer cancel()
 	for {
 		r, err := http.NewRequestWithContext(ctx, method, url, http.NoBody)
@@ -83,7 +88,7 @@ func awaitResponse(t *testing.T, method, url string) string {
 			continue
 		}
 		body := make([]byte, 1000)
-		n, _ := resp.Body.Read(body) // the beginning will do
+		n, _ := resp.Body.Read(body) // the start of the body is enough
 		_ = resp.Body.Close()
 		return fmt.Sprintf("%d %s", resp.StatusCode, body[:n])
 	}

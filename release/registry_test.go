@@ -11,7 +11,8 @@ import (
 	"time"
 )
 
-// Image and chart go into a registry, here one of the test's own, with the command of docs/getting-started/kubernetes.md.
+// TestPushToRegistry pushes the image and the chart to a private registry,
+// using the command from docs/getting-started/kubernetes.md.
 func TestPushToRegistry(t *testing.T) {
 	skopeo, registry, dir := requireTool(t, "skopeo", "skopeo"),
 		requireTool(t, "docker-registry", "docker-registry"), t.TempDir()

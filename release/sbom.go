@@ -17,10 +17,13 @@ import (
 	"github.com/spdx/tools-golang/spdx/v2/common"
 )
 
-// notInID is what may not stand in an SPDX identifier.
+// invalidIDChars matches the characters that are not allowed in an SPDX
+// identifier.
 var invalidIDChars = regexp.MustCompile(`[^A-Za-z0-9.-]+`)
 
-// sbom writes which modules are in the binaries, out of what the linker has put into these, and which Go made them.
+// writeSBOM writes an SPDX document that lists the modules in the binaries,
+// taken from their embedded build information, and the Go version that built
+// them.
 func (r *release) writeSBOM(ctx context.Context) error {
 	modules, err := r.linkedModules()
 	if err != nil {
@@ -62,7 +65,8 @@ func (r *release) writeSBOM(ctx context.Context) error {
 	return writeArtifact(filepath.Join(r.outDir, "gowaypoint_"+r.version+".spdx.json"), out.Bytes())
 }
 
-// standardLibrary is Go's own part, under the name and the identifiers by which scanners look for its vulnerabilities.
+// stdlibPackage returns the SPDX package for Go's standard library, with the
+// name and identifiers that vulnerability scanners search for.
 func stdlibPackage() *spdx.Package {
 	version := strings.TrimPrefix(runtime.Version(), "go")
 	p := newSPDXPackage("stdlib", version, "pkg:golang/stdlib@"+version)
@@ -74,16 +78,19 @@ func stdlibPackage() *spdx.Package {
 	return p
 }
 
-// known is how much of a file, in per cent, has to be the text of licences for it to count as one. The rest is names and years.
+// minLicenseCoverage is the percentage of a file that must match known license
+// text for the file to count as a license. The remainder allows for names and
+// years.
 const minLicenseCoverage = 60
 
-// licence is what a module's files declare, as an SPDX expression; "" if it is not known.
+// detectLicense returns the licenses that a module's files declare, as an SPDX
+// expression. It returns "" if it recognizes none.
 func detectLicense(files []document) string {
 	var all []string
 	for _, f := range files {
 		found := licensecheck.Scan(f.data)
 		if found.Percent < minLicenseCoverage {
-			continue // a notice, or a list of patents
+			continue // a notice or a list of patents
 		}
 		for _, m := range found.Match {
 			if !m.IsURL && !slices.Contains(all, m.ID) {

@@ -10,7 +10,9 @@ import (
 	"testing"
 )
 
-// made returns the path of a part of the release that is looked at, and the version of that.
+// releaseArtifact returns the path of the named artifact of the release under
+// test, and the release's version. It replaces VERSION in name with that
+// version.
 func releaseArtifact(t *testing.T, name string) (file, version string) {
 	t.Helper()
 	releaseDir, version := os.Getenv("RELEASE"), os.Getenv("RELEASE_VERSION")
@@ -21,7 +23,9 @@ func releaseArtifact(t *testing.T, name string) (file, version string) {
 	return filepath.Join(releaseDir, strings.ReplaceAll(name, "VERSION", version)), version
 }
 
-// platforms are those that the release was made for: RELEASE_PLATFORMS, as it was given to -platforms.
+// releasedTargets returns the platforms of the release under test. They are
+// read from RELEASE_PLATFORMS, which has the value that was passed to
+// -platforms.
 func releasedTargets(t *testing.T) []target {
 	t.Helper()
 	targets, err := parseTargets(os.Getenv("RELEASE_PLATFORMS"))
@@ -31,8 +35,8 @@ func releasedTargets(t *testing.T) []target {
 	return targets
 }
 
-// This returns the path of the program name from the Debian package pkg. If the
-// program is missing, the test is skipped, or fails under CI.
+// requireTool returns the path of the program name from the Debian package pkg.
+// If the program is missing, the test is skipped, or fails under CI.
 func requireTool(t *testing.T, name, pkg string) string {
 	t.Helper()
 	if path, err := exec.LookPath(name); err == nil {
@@ -45,7 +49,8 @@ func requireTool(t *testing.T, name, pkg string) string {
 	return ""
 }
 
-// output runs a command outside of the checkout.
+// mustRun runs a command outside the checkout and returns its output. It fails
+// the test if the command fails.
 func mustRun(t *testing.T, args ...string) string {
 	t.Helper()
 	out, err := runInDir(t, t.TempDir(), nil, args...)
@@ -76,7 +81,7 @@ func readFile(t *testing.T, name string) []byte {
 	return data
 }
 
-// here is the checkout.
+// checkoutRoot returns the absolute path of the checkout.
 func checkoutRoot(t *testing.T) string {
 	t.Helper()
 	root, err := filepath.Abs("..")

@@ -2,28 +2,36 @@ package telemetry
 
 import "google.golang.org/protobuf/types/known/structpb"
 
-// AuthzNamespace is the namespace of dynamic metadata under which logs find what authorization policy said of a request or a TCP
-// session, in its members policy, rule, action, result and reason: %DYNAMIC_METADATA(authz:reason)%. Envoy has no such namespace.
+// AuthzNamespace is the dynamic metadata namespace that exposes the
+// authorization decision for a request or TCP session to logs, for example as
+// %DYNAMIC_METADATA(authz:reason)%. Its keys are policy, rule, action, result
+// and reason. Envoy has no such namespace.
 const AuthzNamespace = "authz"
 
-// Verdict is what a policy decides when it matches, or a set of policies when none does. It is made once, when the policies are
-// compiled, and never changes.
+// A Verdict is the decision of a policy that matches, or of a set of policies
+// of which none matches. It is created when the policies are compiled and is
+// immutable.
 type Verdict struct {
-	// Policy is the AuthorizationPolicy, "namespace/name"; the name in the configuration if that is not one that istiod makes; NoPolicy
-	// if none matched.
+	// Policy is the matching AuthorizationPolicy, as "namespace/name". If the
+	// policy's name in the xDS configuration is not in istiod's format, Policy
+	// is that name unchanged. It is [NoPolicy] if no policy matched.
 	Policy string
-	// Rule is the index of the rule in it; "" if none matched, or it is not known.
+	// Rule is the index of the matching rule within the policy. It is empty if
+	// no rule matched or the index is unknown.
 	Rule string
-	// Action is that of the policies: ALLOW, DENY or LOG.
+	// Action is the action of the evaluated policies: ALLOW, DENY or LOG.
 	Action string
-	// Allowed is the outcome.
+	// Allowed reports whether the request or connection is allowed.
 	Allowed bool
 }
 
-// NoPolicy stands for a policy where none matched, as in Envoy's response code details.
+// NoPolicy is the value of Verdict.Policy when no policy matched. Envoy uses
+// the same string in its response code details.
 const NoPolicy = "none"
 
-// Reason says as much of the reason as can be said without looking at the request: which policy matched.
+// Reason returns a sentence that names the policy and rule that matched, or
+// states that no policy matched. The sentence contains no values from the
+// request.
 func (v *Verdict) Reason() string {
 	switch {
 	case v.Policy == NoPolicy:
@@ -34,15 +42,20 @@ func (v *Verdict) Reason() string {
 	return v.Action + " policy " + v.Policy + " rules[" + v.Rule + "] matches"
 }
 
-// Authz is what authorization policy said. The zero Authz means that no policy was asked.
+// Authz is the result of evaluating the authorization policies for a request or
+// TCP session. The zero value means that no policy was evaluated.
 type Authz struct {
 	*Verdict
-	// Detail is the reason with the values of the request. It is there for what was denied, unless there was no time, and for
-	// what was allowed if Record.Wanted asks for it.
+	// Detail explains the decision, including the relevant values from the
+	// request. It is set for denied requests, unless there was no time to
+	// compute it. For allowed requests it is set only if Record.Wanted includes
+	// [WantReasons].
 	Detail string
 }
 
-// Reason is why, in a sentence.
+// Reason returns a sentence that explains the decision. It returns a.Detail if
+// that is set, and the result of [Verdict.Reason] otherwise. It returns "" if
+// no policy was evaluated.
 func (a *Authz) Reason() string {
 	if a.Detail == "" && a.Verdict != nil {
 		return a.Verdict.Reason()
@@ -50,7 +63,7 @@ func (a *Authz) Reason() string {
 	return a.Detail
 }
 
-// Result is "allowed" or "denied".
+// Result returns "allowed" or "denied".
 func (v *Verdict) Result() string {
 	if v.Allowed {
 		return "allowed"
@@ -58,7 +71,8 @@ func (v *Verdict) Result() string {
 	return "denied"
 }
 
-// Field is a member of the metadata by its name; "" is absent.
+// Field returns the value of the key name in the [AuthzNamespace] metadata, or
+// "" if the key is absent.
 func (a *Authz) Field(name string) string {
 	if a.Verdict == nil {
 		return ""
@@ -78,7 +92,8 @@ func (a *Authz) Field(name string) string {
 	return ""
 }
 
-// Struct is the metadata, nil if no policy was asked.
+// Struct returns the [AuthzNamespace] metadata as a protobuf struct. It returns
+// nil if no policy was evaluated.
 func (a *Authz) Struct() *structpb.Struct {
 	if a.Verdict == nil {
 		return nil
@@ -92,13 +107,15 @@ func (a *Authz) Struct() *structpb.Struct {
 	return s
 }
 
-// Details are what is not found out for every request, because it takes time: a log format, or a span that will be exported, asks.
+// Details is a bit set of the [Record] data that is too expensive to collect
+// for every request. The data is collected only if a log format or a span that
+// will be exported requires it.
 type Details uint8
 
-// The details.
+// The bits of a Details set.
 const (
-	// WantReasons: Authz.Detail of what was allowed.
+	// WantReasons requests Authz.Detail for allowed requests too.
 	WantReasons Details = 1 << iota
-	// WantPolicyTime: Timing.PolicyStart and PolicyEnd.
+	// WantPolicyTime requests Timing.PolicyStart and Timing.PolicyEnd.
 	WantPolicyTime
 )

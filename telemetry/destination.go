@@ -3,9 +3,10 @@ package telemetry
 import "strings"
 
 // CalledService returns the host name of the Service that the client called. A
-// route can send the request to a different Service; see [Record.BackendService].
-// For traffic that is addressed to a workload, it returns the name of the filter
-// chain, or the destination address if no chain matched.
+// route can send the request to a different Service; see
+// [Record.BackendService]. For traffic that is addressed to a workload, it
+// returns the name of the filter chain, or the destination address if no chain
+// matched.
 func (r *Record) CalledService() string {
 	// istiod names a Service's filter chain "inbound-vip|80|http|HOST".
 	if i := strings.LastIndexByte(r.FilterChain, '|'); i >= 0 {
@@ -29,7 +30,8 @@ func (r *Record) BackendService() string {
 	return r.Service.Host
 }
 
-// OriginalPath returns the request's path and query before a route rewrote them.
+// OriginalPath returns the request's path and query before a route rewrote
+// them.
 func (r *Record) OriginalPath() string {
 	if original, ok := r.RequestHeader("x-envoy-original-path"); ok {
 		return original
@@ -37,8 +39,8 @@ func (r *Record) OriginalPath() string {
 	return r.Path
 }
 
-// FromApplication reports whether the response status came from an endpoint, and
-// not from the proxy or one of its filters.
+// FromApplication reports whether the response status came from an endpoint,
+// and not from the proxy or one of its filters.
 func (r *Record) FromApplication() bool { return r.ResponseCodeDetails == "via_upstream" }
 
 // Denied reports whether an authorization policy denied the request or TCP
@@ -46,8 +48,8 @@ func (r *Record) FromApplication() bool { return r.ResponseCodeDetails == "via_u
 func (r *Record) Denied() bool { return r.Authz.Verdict != nil && !r.Authz.Allowed }
 
 // Failed reports whether the request or TCP session counts as an error. Errors
-// are those with a [Record.Failure], a 5xx status, a gRPC status that indicates a
-// server error, or no response at all. Check [Record.Denied] first, because a
+// are those with a [Record.Failure], a 5xx status, a gRPC status that indicates
+// a server error, or no response at all. Check [Record.Denied] first, because a
 // denied TCP session also has no response.
 func (r *Record) Failed() bool {
 	if r.Failure != nil {

@@ -1,16 +1,22 @@
-// Package telemetry defines what the proxy tells about one finished HTTP request or TCP connection.
+// Package telemetry defines the data that the proxy reports about a completed
+// HTTP request or TCP connection.
 //
-// A [Record] is filled by whoever carried the exchange and is then handed, unchanged, to the metrics, the access log and
-// the tracer. All three read the same fields, so that they can never disagree about what happened:
+// The code that proxies the request or connection fills in a [Record] and
+// passes it, unchanged, to the metrics, the access log and the tracer. All
+// three read the same fields, so they cannot disagree about a request:
 //
 //	exchange ──► Record ──┬──► telemetry/metrics    istio_requests_total{…}
-//	                      ├──► telemetry/accesslog  one line, by a format that came over xDS
+//	                      ├──► telemetry/accesslog  one line, in a format configured over xDS
 //	                      └──► telemetry/tracing    one SERVER span
 //
-// Package telemetry/format compiles Envoy's format language (%REQ(:PATH)%, %RESPONSE_FLAGS%, …) to operators over a Record;
-// access logs, span tags and header values share it.
+// Package telemetry/format compiles Envoy's format strings (%REQ(:PATH)%,
+// %RESPONSE_FLAGS%, …) into operators that read a Record. Access logs, span
+// tags and header values all use it.
 //
-// Promises: the packages of this tree import nothing else of the project; the hot paths of metrics and of text formats do not
-// allocate in steady state; no exporter, log sink or collector ever blocks a request: queues are bounded and what is dropped
-// is counted.
+// This package and its subpackages guarantee the following:
+//   - They import no other package of the project.
+//   - The hot paths of metrics and text formats do not allocate in steady
+//     state.
+//   - No exporter, log sink or collector ever blocks a request. Queues are
+//     bounded, and dropped items are counted.
 package telemetry

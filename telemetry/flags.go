@@ -2,38 +2,39 @@ package telemetry
 
 import "fmt"
 
-// Flag is one of Envoy's response flags: why a response is not simply what the upstream sent.
-// Names and meanings: Envoy access log, %RESPONSE_FLAGS%. The zero value is no flag.
+// A Flag is one of Envoy's response flags, which explain why a response is not
+// simply the upstream's response. The names and meanings are those of
+// %RESPONSE_FLAGS% in Envoy's access log. The zero value means no flag.
 type Flag uint8
 
 // The response flags, in the order in which Envoy numbers them.
 const (
 	FlagNone                             Flag = iota
 	FlagFailedLocalHealthCheck                // LH
-	FlagNoHealthyUpstream                     // UH: 503, no host could be picked
-	FlagUpstreamRequestTimeout                // UT: 504
-	FlagLocalReset                            // LR: we reset the stream
+	FlagNoHealthyUpstream                     // UH: 503, no healthy endpoint
+	FlagUpstreamRequestTimeout                // UT: 504, upstream timeout
+	FlagLocalReset                            // LR: the proxy reset the stream
 	FlagUpstreamRemoteReset                   // UR: the upstream reset the stream
-	FlagUpstreamConnectionFailure             // UF: no connection to the upstream
-	FlagUpstreamConnectionTermination         // UC: the upstream closed the connection
-	FlagUpstreamOverflow                      // UO: a circuit breaker refused
+	FlagUpstreamConnectionFailure             // UF: upstream connection failed
+	FlagUpstreamConnectionTermination         // UC: upstream closed the connection
+	FlagUpstreamOverflow                      // UO: circuit breaker limit reached
 	FlagNoRouteFound                          // NR: 404, or no filter chain
 	FlagDelayInjected                         // DI
 	FlagFaultInjected                         // FI
-	FlagRateLimited                           // RL: 429
-	FlagUnauthorizedExternalService           // UAEX: ext_authz denied
+	FlagRateLimited                           // RL: 429, rate limited
+	FlagUnauthorizedExternalService           // UAEX: denied by ext_authz
 	FlagRateLimitServiceError                 // RLSE
-	FlagDownstreamConnectionTermination       // DC: the client went away
-	FlagUpstreamRetryLimitExceeded            // URX: retries (or TCP connect attempts) used up
+	FlagDownstreamConnectionTermination       // DC: the client disconnected
+	FlagUpstreamRetryLimitExceeded            // URX: retry or TCP connect limit reached
 	FlagStreamIdleTimeout                     // SI
 	FlagInvalidEnvoyRequestHeaders            // IH
 	FlagDownstreamProtocolError               // DPE
 	FlagUpstreamMaxStreamDurationReached      // UMSDR
 	FlagResponseFromCacheFilter               // RFCF
 	FlagNoFilterConfigFound                   // NFCF
-	FlagDurationTimeout                       // DT: a connection reached its longest life
+	FlagDurationTimeout                       // DT: max connection duration reached
 	FlagUpstreamProtocolError                 // UPE
-	FlagNoClusterFound                        // NC: the route names a cluster that is not there
+	FlagNoClusterFound                        // NC: the route's cluster does not exist
 	FlagOverloadManagerTerminated             // OM
 	FlagDNSResolutionFailed                   // DF
 	FlagDropOverload                          // DO
@@ -75,7 +76,8 @@ var flagNames = [numFlags]struct{ short, long string }{
 	FlagUnconditionalDropOverload:        {"UDO", "UnconditionalDropOverload"},
 }
 
-// String is the short name (UH), as in access logs and metric labels; "-" for FlagNone.
+// String returns the flag's short name, such as "UH", as used in access logs
+// and metric labels. It returns "-" for FlagNone.
 func (f Flag) String() string {
 	if f == FlagNone || f >= numFlags {
 		return "-"
@@ -83,7 +85,8 @@ func (f Flag) String() string {
 	return flagNames[f].short
 }
 
-// Long is the long name (NoHealthyUpstream), as %RESPONSE_FLAGS_LONG% prints it; "-" for FlagNone.
+// Long returns the flag's long name, such as "NoHealthyUpstream", as printed by
+// %RESPONSE_FLAGS_LONG%. It returns "-" for FlagNone.
 func (f Flag) Long() string {
 	if f == FlagNone || f >= numFlags {
 		return "-"
@@ -91,7 +94,8 @@ func (f Flag) Long() string {
 	return flagNames[f].long
 }
 
-// words is the long name as people write it: "no healthy upstream".
+// appendWords appends the flag's long name to dst as lowercase words, for
+// example "no healthy upstream".
 func (f Flag) appendWords(dst []byte) []byte {
 	for i, c := range []byte(f.Long()) {
 		if 'A' <= c && c <= 'Z' {
@@ -105,7 +109,8 @@ func (f Flag) appendWords(dst []byte) []byte {
 	return dst
 }
 
-// ParseFlag finds a flag by its short name.
+// ParseFlag returns the flag with the given short name, such as "UH". It
+// returns an error if there is no such flag.
 func ParseFlag(short string) (Flag, error) {
 	for f := FlagNone + 1; f < numFlags; f++ {
 		if flagNames[f].short == short {
@@ -115,16 +120,18 @@ func ParseFlag(short string) (Flag, error) {
 	return FlagNone, fmt.Errorf("unknown response flag %q", short)
 }
 
-// Flags is the set of response flags of one exchange. It remembers the order in which they were set, because that is the
-// order in which Envoy prints them. It is a comparable value, so that it can be part of a map key.
+// Flags is the set of response flags of one request or connection. It preserves
+// the order in which the flags were set, because Envoy prints them in that
+// order. Flags values are comparable and can be part of a map key.
 //
-// It holds the first eight flags; a ninth different one is not kept. No path through the proxy sets more than four, and
-// eight bytes fit one machine word.
+// A set holds at most eight flags and ignores any further ones. No code path in
+// the proxy sets more than four, and eight one-byte flags fit in a machine
+// word.
 type Flags uint64
 
 const maxFlagsPerSet = 8
 
-// FlagsOf is the set of the given flags, in that order.
+// FlagsOf returns a set that contains the given flags, in the given order.
 func FlagsOf(list ...Flag) Flags {
 	var s Flags
 	for _, f := range list {
@@ -133,7 +140,8 @@ func FlagsOf(list ...Flag) Flags {
 	return s
 }
 
-// Set adds f, unless it is there already.
+// Set adds f to the set. It does nothing if f is already present or the set is
+// full.
 func (s *Flags) Set(f Flag) {
 	if f == FlagNone || f >= numFlags {
 		return
@@ -149,7 +157,7 @@ func (s *Flags) Set(f Flag) {
 	}
 }
 
-// Has tells whether f is set.
+// Has reports whether f is in the set.
 func (s Flags) Has(f Flag) bool {
 	for i := range maxFlagsPerSet {
 		switch s.flagAt(i) {
@@ -162,8 +170,9 @@ func (s Flags) Has(f Flag) bool {
 	return false
 }
 
-// Bits is the set as Envoy's bit vector, as the CEL attribute response.flags has it: the flags in the order in which Envoy numbers
-// them, beginning with LH as the lowest bit.
+// Bits returns the set as Envoy's bit vector, which is the value of the CEL
+// attribute response.flags. The bits follow Envoy's numbering of the flags,
+// with LH as the lowest bit.
 func (s Flags) Bits() uint64 {
 	var bits uint64
 	for i := range maxFlagsPerSet {
@@ -176,10 +185,11 @@ func (s Flags) Bits() uint64 {
 
 func (s Flags) flagAt(i int) Flag { return Flag(s >> (8 * i)) }
 
-// Append adds the short names, joined by commas, to dst; "-" for the empty set.
+// Append appends the comma-separated short names of the flags to dst, or "-" if
+// the set is empty.
 func (s Flags) Append(dst []byte) []byte { return s.appendNames(dst, Flag.String) }
 
-// AppendLong is Append with the long names.
+// AppendLong is like [Flags.Append] but appends the long names.
 func (s Flags) AppendLong(dst []byte) []byte { return s.appendNames(dst, Flag.Long) }
 
 func (s Flags) appendNames(dst []byte, name func(Flag) string) []byte {
@@ -195,7 +205,8 @@ func (s Flags) appendNames(dst []byte, name func(Flag) string) []byte {
 	return dst
 }
 
-// Words are the flags for people, "no healthy upstream (UH)", joined by commas; "" for the empty set.
+// Words returns a comma-separated, human-readable list of the flags, for
+// example "no healthy upstream (UH)". It returns "" if the set is empty.
 func (s Flags) Words() string {
 	var dst []byte
 	for i := 0; i < maxFlagsPerSet && s.flagAt(i) != FlagNone; i++ {
@@ -207,13 +218,15 @@ func (s Flags) Words() string {
 	return string(dst)
 }
 
-// String is the short names joined by commas; "-" for the empty set.
+// String returns the comma-separated short names of the flags, or "-" if the
+// set is empty.
 func (s Flags) String() string {
 	switch {
 	case s == 0:
 		return "-"
 	case s>>8 == 0:
-		return s.flagAt(0).String() // one flag: the common case, without an allocation
+		// A single flag is the common case and needs no allocation.
+		return s.flagAt(0).String()
 	}
 	return string(s.Append(nil))
 }

@@ -2,7 +2,8 @@ package telemetry
 
 import "testing"
 
-// The order of being set is the order of printing; setting twice changes nothing.
+// TestFlagsKeepOrder verifies that flags are printed in the order in which they
+// were set, and that setting a flag twice has no effect.
 func TestFlagsKeepOrder(t *testing.T) {
 	s := FlagsOf(FlagUpstreamConnectionFailure, FlagUpstreamRetryLimitExceeded, FlagUpstreamConnectionFailure)
 	if got, want := s.String(), "UF,URX"; got != want {
@@ -23,7 +24,8 @@ func TestFlagsKeepOrder(t *testing.T) {
 	}
 }
 
-// Every flag has two names, and its short name parses back to it.
+// TestFlagNames verifies that every flag has a short and a long name, and that
+// ParseFlag maps the short name back to the flag.
 func TestFlagNames(t *testing.T) {
 	for f := FlagNone + 1; f < numFlags; f++ {
 		if f.String() == "" || f.Long() == "" {
@@ -38,7 +40,8 @@ func TestFlagNames(t *testing.T) {
 	}
 }
 
-// A full set keeps its first eight and does not corrupt them.
+// TestFullFlagSetIgnoresFurtherFlags verifies that adding to a full set leaves
+// its first eight flags intact.
 func TestFullFlagSetIgnoresFurtherFlags(t *testing.T) {
 	var s Flags
 	for f := FlagNone + 1; f <= 10; f++ {

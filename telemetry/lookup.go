@@ -7,16 +7,19 @@ import (
 	"strings"
 )
 
-// HeaderLines is a [Headers] that can also be gone through. Only who needs sizes or all names asks for it, so it is not part of
-// Headers itself.
+// HeaderLines is a [Headers] that also supports iteration. It is a separate
+// interface because only callers that need header sizes or all header names use
+// it.
 type HeaderLines interface {
 	Headers
-	// Lines calls yield with each line, pseudo-headers included, until yield returns false. It is a range-over-func iterator.
+	// Lines calls yield for each header line, including pseudo-headers, until
+	// yield returns false. It is a range-over-func iterator.
 	Lines(yield func(name, value string) bool)
 }
 
-// HeaderSize is the number of bytes of all names and values, which is how Envoy counts a header block; 0 for a block that cannot
-// be gone through.
+// HeaderSize returns the total length in bytes of all names and values in h,
+// which is how Envoy measures a header block. It returns 0 if h does not
+// implement [HeaderLines].
 func HeaderSize(h Headers) int {
 	lines, ok := h.(HeaderLines)
 	if !ok {
@@ -29,8 +32,10 @@ func HeaderSize(h Headers) int {
 	return n
 }
 
-// RequestHeader looks a request header up, by its name in lower case. The pseudo-headers come from the record, so that a log says
-// the same as the metrics and the span.
+// RequestHeader returns the value of the request header with the given
+// lowercase name, and reports whether the header is present. Pseudo-headers,
+// host and x-request-id are read from the record's own fields first, so that
+// logs agree with the metrics and the span.
 func (r *Record) RequestHeader(name string) (string, bool) {
 	var v string
 	switch name {
@@ -51,12 +56,16 @@ func (r *Record) RequestHeader(name string) (string, bool) {
 	return getHeader(r.RequestHeaders, name)
 }
 
-// FirstLine is a [Headers] that can also tell the first line of a name alone, which is what %REQ(…)% and its kin print.
+// FirstLine is an optional interface for a [Headers] implementation that can
+// return only the first value of a repeated header. %REQ(…)% and the related
+// operators print that value.
 type FirstLine interface {
 	First(name string) (value string, ok bool)
 }
 
-// First is the first line of a header, of those that Get joins.
+// First returns the first value of the named header in h, and reports whether
+// the header is present. If h does not implement [FirstLine], First returns the
+// result of h.Get, which may join several values. h may be nil.
 func First(h Headers, name string) (string, bool) {
 	if f, ok := h.(FirstLine); ok {
 		return f.First(name)
@@ -64,7 +73,8 @@ func First(h Headers, name string) (string, bool) {
 	return getHeader(h, name)
 }
 
-// UpstreamLocal is our side of the connection to the endpoint as Envoy prints it; empty without one.
+// UpstreamLocal returns the local address of the upstream connection, formatted
+// as Envoy prints it. It returns "" if there was no upstream connection.
 func (r *Record) UpstreamLocal() string {
 	switch {
 	case r.Link == nil:
@@ -77,7 +87,9 @@ func (r *Record) UpstreamLocal() string {
 	return ""
 }
 
-// ResponseHeader looks a response header up; ":status" is the code.
+// ResponseHeader returns the value of the response header with the given
+// lowercase name, and reports whether the header is present. For ":status" it
+// returns the response code.
 func (r *Record) ResponseHeader(name string) (string, bool) {
 	if name == ":status" {
 		if r.ResponseCode <= 0 || r.ResponseCode >= len(statusCodeStrings) {
@@ -87,7 +99,8 @@ func (r *Record) ResponseHeader(name string) (string, bool) {
 	}
 	v, ok := getHeader(r.ResponseHeaders, name)
 	if !ok && name == "x-envoy-upstream-service-time" {
-		// The proxy adds this header itself, perhaps only while it writes the head.
+		// The proxy adds this header itself, possibly only while it writes the
+		// response headers.
 		if d, known := r.UpstreamServiceTime.Get(); known {
 			return strconv.FormatInt(d.Milliseconds(), 10), true
 		}
@@ -95,7 +108,8 @@ func (r *Record) ResponseHeader(name string) (string, bool) {
 	return v, ok
 }
 
-// ResponseTrailer looks a response trailer up.
+// ResponseTrailer returns the value of the response trailer with the given
+// lowercase name, and reports whether the trailer is present.
 func (r *Record) ResponseTrailer(name string) (string, bool) {
 	return getHeader(r.ResponseTrailers, name)
 }
@@ -107,7 +121,8 @@ func getHeader(h Headers, name string) (string, bool) {
 	return h.Get(name)
 }
 
-// statusText are the status codes as text, so that %RESP(:STATUS)% does not allocate.
+// statusCodeStrings holds the decimal form of each HTTP status code, so that
+// %RESP(:STATUS)% does not allocate.
 var statusCodeStrings = func() (t [600]string) {
 	for i := range t {
 		t[i] = strconv.Itoa(i)
@@ -115,16 +130,20 @@ var statusCodeStrings = func() (t [600]string) {
 	return
 }()
 
-// The principals as filter state, by the keys that istiod's configuration writes and reads.
+// The filter state keys under which istiod's configuration writes and reads the
+// peer and local principals.
 const (
 	peerPrincipalKey  = "io.istio.peer_principal"
 	localPrincipalKey = "io.istio.local_principal"
 )
 
-// GRPCStatsKey is the filter state in which Envoy's filter grpc_stats leaves how many messages went each way.
+// GRPCStatsKey is the filter state key under which Envoy's grpc_stats filter
+// stores the number of request and response messages.
 const GRPCStatsKey = "envoy.filters.http.grpc_stats"
 
-// StateText is a filter state object as text. The principals come from the record, where a filter has put them.
+// StateText returns the filter state object with the given key as a string, and
+// reports whether the object exists. The peer and local principals are read
+// from the record's own fields, where a filter has stored them.
 func (r *Record) StateText(key string) (string, bool) {
 	switch {
 	case key == peerPrincipalKey && r.PeerPrincipal != "":
@@ -139,7 +158,8 @@ func (r *Record) StateText(key string) (string, bool) {
 	return "", false
 }
 
-// stateAddress reads a filter state object that is an address.
+// stateAddress returns the address stored in filter state under key. It returns
+// false if key is not an address key or holds no valid address.
 func (r *Record) stateAddress(key string) (netip.AddrPort, bool) {
 	if !StateIsAddress(key) {
 		return netip.AddrPort{}, false
@@ -149,8 +169,9 @@ func (r *Record) stateAddress(key string) (netip.AddrPort, bool) {
 	return a, err == nil
 }
 
-// StateIsAddress tells whether a filter state key holds an address: an object with the fields ip and port, which has a text, and no
-// protobuf form for %FILTER_STATE(key:TYPED)%.
+// StateIsAddress reports whether the filter state object with the given key is
+// an address. An address object has the fields ip and port and a string form.
+// It has no protobuf form for %FILTER_STATE(key:TYPED)%.
 func StateIsAddress(key string) bool {
 	switch key {
 	case "envoy.filters.listener.original_dst.local_ip", "envoy.filters.listener.original_dst.remote_ip",
@@ -160,7 +181,9 @@ func StateIsAddress(key string) bool {
 	return false
 }
 
-// StateField is a field of a filter state object: %FILTER_STATE(key:FIELD:name)%. The peers' are found by [PeerFieldGetter].
+// StateField returns the field name of the filter state object key, as printed
+// by %FILTER_STATE(key:FIELD:name)%, and reports whether the field exists. For
+// the fields of peer objects, use [PeerFieldGetter].
 func (r *Record) StateField(key, name string) (string, bool) {
 	if a, ok := r.stateAddress(key); ok {
 		switch name {
@@ -177,11 +200,14 @@ func (r *Record) StateField(key, name string) (string, bool) {
 	return r.FilterState.Field(key, name)
 }
 
-// StatePeer is the peer that a filter state key stands for: the client's workload for the downstream keys, the endpoint's for the
-// upstream ones. isPeer is false for any other key; the peer may be nil, when it is not known.
+// StatePeer returns the workload that a filter state key refers to: the
+// client's for the downstream peer keys, and the endpoint's for the upstream
+// peer keys. For any other key, isPeer is false. peer is nil if the workload is
+// unknown.
 func (r *Record) StatePeer(key string) (peer *Peer, isPeer bool) {
 	switch key {
-	case "downstream_peer", "downstream_peer_obj", "wasm.downstream_peer": // the last one up to Istio 1.24
+	case "downstream_peer", "downstream_peer_obj", "wasm.downstream_peer":
+		// The wasm key is used up to Istio 1.24.
 		return r.Source, true
 	case "upstream_peer", "upstream_peer_obj", "wasm.upstream_peer":
 		return r.Destination, true
@@ -189,11 +215,15 @@ func (r *Record) StatePeer(key string) (peer *Peer, isPeer bool) {
 	return nil, false
 }
 
-// noGRPC is what Envoy makes of a grpc-status that is no number.
+// malformedGRPCCode is the code that Envoy reports for a grpc-status header
+// that is not a number.
 const malformedGRPCCode = -1
 
-// GRPCCode is the gRPC status of the exchange as logs and expressions see it: the answer's grpc-status, be the request gRPC or not, and
-// without one what the HTTP status means to a gRPC client. ok is false if there was no answer.
+// GRPCCode returns the gRPC status code that logs and CEL expressions see. This
+// is the response's grpc-status, whether or not the request was a gRPC request,
+// or -1 if that value is not a number. Without a grpc-status, the code is
+// derived from the HTTP status with [HTTPToGRPC]. ok is false if there was no
+// response.
 func (r *Record) GRPCCode() (code int, ok bool) {
 	if code, ok := r.GRPCStatus.Code(); ok {
 		return code, true
@@ -216,16 +246,20 @@ func (r *Record) GRPCCode() (code int, ok bool) {
 	return HTTPToGRPC(r.ResponseCode), true
 }
 
-// ServerError tells the gRPC codes for which the server is to blame, as Envoy tags spans.
+// ServerError reports whether the gRPC status code indicates a server-side
+// failure. Envoy uses the same classification when it tags spans.
 func ServerError(code int) bool {
 	switch code {
-	case 2, 4, 8, 12, 13, 14, 15: // Unknown, DeadlineExceeded, ResourceExhausted, Unimplemented, Internal, Unavailable, DataLoss
+	case 2, 4, 8, 12, 13, 14, 15:
+		// The codes are Unknown, DeadlineExceeded, ResourceExhausted,
+		// Unimplemented, Internal, Unavailable and DataLoss.
 		return true
 	}
 	return false
 }
 
-// HTTPToGRPC is the mapping of the gRPC specification ("HTTP to gRPC Status Code Mapping").
+// HTTPToGRPC returns the gRPC status code for an HTTP status code, as defined
+// by "HTTP to gRPC Status Code Mapping" in the gRPC specification.
 func HTTPToGRPC(code int) int {
 	switch code {
 	case 400:
@@ -242,15 +276,20 @@ func HTTPToGRPC(code int) int {
 	return 2
 }
 
-// internalPrefix begins the address of an endpoint that Envoy reaches through itself, as it does those behind HBONE.
+// internalAddressPrefix is the prefix of an Envoy internal address. Envoy uses
+// such an address for an endpoint that it reaches through an internal listener,
+// for example over HBONE.
 const internalAddressPrefix = "envoy://"
 
-// UpstreamInternal tells whether the endpoint's address is one inside of Envoy: it has an endpoint id and no port.
+// UpstreamInternal reports whether r.UpstreamHost is an Envoy internal address
+// ("envoy://…"). Such an address has an endpoint ID and no port.
 func (r *Record) UpstreamInternal() bool {
 	return strings.HasPrefix(r.UpstreamHost, internalAddressPrefix)
 }
 
-// UpstreamRemote is the upstream connection's remote address as Envoy prints it; empty without one.
+// UpstreamRemote returns the remote address of the upstream connection,
+// formatted as Envoy prints it. It returns "" if there was no upstream
+// connection.
 func (r *Record) UpstreamRemote() string {
 	switch {
 	case r.Link == nil:

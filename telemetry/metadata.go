@@ -6,11 +6,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 )
 
-// FailureNamespace is the namespace of dynamic metadata under which logs find why a request or a TCP session failed, in its members cause,
-// reason and look_at: %DYNAMIC_METADATA(failure:reason)%. Envoy has no such namespace. A denial by policy is in [AuthzNamespace].
+// FailureNamespace is the dynamic metadata namespace that exposes the cause of
+// a failed request or TCP session to logs, for example as
+// %DYNAMIC_METADATA(failure:reason)%. Its keys are cause, reason and look_at.
+// Envoy has no such namespace. Policy denials are reported in [AuthzNamespace]
+// instead.
 const FailureNamespace = "failure"
 
-// failureField is a member of that metadata by its name; "" is absent.
+// failureField returns the value of the key name in the [FailureNamespace]
+// metadata for f, or "" if there is no such key.
 func failureField(f *failures.Failure, name string) string {
 	switch name {
 	case "cause":
@@ -31,12 +35,15 @@ func failureStruct(f *failures.Failure) *structpb.Struct {
 	return s
 }
 
-// owns tells whether a namespace of the request's metadata is one that the proxy itself fills, and has filled.
+// hasBuiltinNamespace reports whether namespace is [AuthzNamespace] or
+// [FailureNamespace], which the proxy fills itself, and r has data for it.
 func (r *Record) hasBuiltinNamespace(namespace string) bool {
 	return namespace == AuthzNamespace && r.Authz.Verdict != nil || namespace == FailureNamespace && r.Failure != nil
 }
 
-// own is one of these namespaces.
+// builtinNamespace returns the contents of the metadata namespace
+// [AuthzNamespace] or [FailureNamespace]. The caller must have checked
+// hasBuiltinNamespace.
 func (r *Record) builtinNamespace(namespace string) *structpb.Struct {
 	if namespace == FailureNamespace {
 		return failureStruct(r.Failure)
@@ -44,7 +51,9 @@ func (r *Record) builtinNamespace(namespace string) *structpb.Struct {
 	return r.Authz.Struct()
 }
 
-// MetadataValue walks path inside the struct of a namespace, those of policy and of failures included; nil means absent.
+// MetadataValue returns the value at path within the given metadata namespace
+// of source, or nil if the value is absent. The namespaces of [MetadataRequest]
+// include [AuthzNamespace] and [FailureNamespace].
 func (r *Record) MetadataValue(source MetadataSource, namespace string, path []string) *structpb.Value {
 	if source == MetadataRequest && r.hasBuiltinNamespace(namespace) {
 		if len(path) == 0 {
@@ -67,8 +76,9 @@ func (r *Record) MetadataValue(source MetadataSource, namespace string, path []s
 	return r.Metadata.Lookup(source, namespace, path)
 }
 
-// MetadataNamespaces calls yield with each namespace of the request's own metadata, and with those of policy and of failures, until it returns
-// false. The structs are not to be changed, nor kept.
+// MetadataNamespaces calls yield for each namespace of the request's dynamic
+// metadata, including [AuthzNamespace] and [FailureNamespace], until yield
+// returns false. yield must not modify or retain the structs.
 func (r *Record) MetadataNamespaces(yield func(namespace string, s *structpb.Struct) bool) {
 	more := true
 	if list, ok := r.Metadata.(MetadataNamespaces); ok {

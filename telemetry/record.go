@@ -9,51 +9,63 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 )
 
-// Headers gives read access to one header block. Names are asked for in lower case; HTTP/2 pseudo-headers are asked for by
-// their name (":path"). Several lines of one name are one value, joined by a comma (RFC 9110 section 5.3), or the first
-// one: the implementation decides, and Envoy's access log does the former.
+// Headers provides read access to one header block. Callers pass names in
+// lowercase, and look up HTTP/2 pseudo-headers by name, such as ":path". For a
+// repeated header, an implementation may return either all values joined by
+// commas (RFC 9110, section 5.3) or only the first value. Envoy's access log
+// does the former.
 type Headers interface {
 	Get(name string) (value string, ok bool)
 }
 
-// MetadataSource names the place in which %METADATA(SOURCE:namespace:key…)% looks.
+// A MetadataSource selects the metadata that %METADATA(SOURCE:namespace:key…)%
+// reads.
 type MetadataSource uint8
 
-// The places that have Envoy metadata.
+// The sources of Envoy metadata.
 const (
-	MetadataRequest      MetadataSource = iota // dynamic metadata, as filters wrote it: JWT claims, RBAC shadow results
-	MetadataRoute                              // of the route entry
-	MetadataCluster                            // of the upstream cluster
-	MetadataUpstreamHost                       // of the endpoint
+	// MetadataRequest is the dynamic metadata written by filters, such as JWT
+	// claims and RBAC shadow results.
+	MetadataRequest      MetadataSource = iota
+	MetadataRoute                       // the route entry's metadata
+	MetadataCluster                     // the upstream cluster's metadata
+	MetadataUpstreamHost                // the endpoint's metadata
 	MetadataListener
 	MetadataListenerFilterChain
 	MetadataVirtualHost
 )
 
-// Metadata gives read access to the metadata of one exchange.
+// Metadata provides read access to the metadata of one request or connection.
 type Metadata interface {
-	// Lookup walks path inside the namespace's struct. An empty path asks for the whole struct. nil means absent.
+	// Lookup returns the value at path within the given namespace of source, or
+	// nil if the value is absent. An empty path selects the namespace's whole
+	// struct.
 	Lookup(source MetadataSource, namespace string, path []string) *structpb.Value
 }
 
-// MetadataNamespaces is a [Metadata] whose namespaces can be gone through, for logs that send all of them.
+// MetadataNamespaces is a [Metadata] that can iterate over its namespaces.
+// Access loggers that send all dynamic metadata use it.
 type MetadataNamespaces interface {
 	Metadata
-	// Namespaces calls yield with each namespace of the request's own metadata until yield returns false. The structs are not to be
-	// changed, nor kept.
+	// Namespaces calls yield for each namespace of the request's dynamic
+	// metadata until yield returns false. yield must not modify or retain the
+	// structs.
 	Namespaces(yield func(namespace string, s *structpb.Struct) bool)
 }
 
-// FilterState gives read access to the named objects that filters left for each other. The peers (downstream_peer_obj …)
-// need not be in it: the formats take them from the Record.
+// FilterState provides read access to the named objects that filters share with
+// each other. An implementation need not include the peer objects, such as
+// downstream_peer_obj, because formats read those from the [Record].
 type FilterState interface {
-	// Plain is the object as text: %FILTER_STATE(key:PLAIN)%.
+	// Plain returns the object with the given key as a string, as printed by
+	// %FILTER_STATE(key:PLAIN)%, and reports whether the object exists.
 	Plain(key string) (string, bool)
-	// Field is one field of the object: %FILTER_STATE(key:FIELD:name)%.
+	// Field returns one field of the object with the given key, as printed by
+	// %FILTER_STATE(key:FIELD:name)%, and reports whether the field exists.
 	Field(key, name string) (string, bool)
 }
 
-// Protocol is the HTTP version of the downstream message, as %PROTOCOL% prints it. Empty for TCP.
+// Protocol is an HTTP version, as printed by %PROTOCOL%. It is empty for TCP.
 type Protocol string
 
 // The protocols that a waypoint serves.
@@ -63,192 +75,258 @@ const (
 	HTTP2  Protocol = "HTTP/2"
 )
 
-// GRPCStatus is a gRPC status code plus one, so that the zero value means that there is none.
+// GRPCStatus is an optional gRPC status code. It stores the code plus one, so
+// that the zero value means that there is no status.
 type GRPCStatus int32
 
-// MalformedGRPC is a grpc-status that is no number. It has no code; Istio's metrics tell it from one that is missing.
+// MalformedGRPC represents a grpc-status header that is not a number. It has no
+// code. Istio's metrics distinguish a malformed status from a missing one.
 const MalformedGRPC GRPCStatus = -1
 
-// GRPC is the status with the given code.
+// GRPC returns the GRPCStatus for the given gRPC status code.
 func GRPC(code uint32) GRPCStatus { return GRPCStatus(code) + 1 }
 
-// Code is the gRPC status code; ok is false when there is none.
+// Code returns the gRPC status code. ok is false if the status is missing or
+// malformed.
 func (s GRPCStatus) Code() (code int, ok bool) { return int(s) - 1, s > 0 }
 
-// Millis is a duration that may be absent: the zero value is absent. Envoy's durations in logs are whole milliseconds.
+// Millis is an optional duration. The zero value is absent. Logs print the
+// duration in whole milliseconds, as Envoy does.
 type Millis struct {
 	d  time.Duration
 	ok bool
 }
 
-// Took is the duration d, present.
+// Took returns a Millis that is present and holds d. A negative d is stored as
+// zero.
 func Took(d time.Duration) Millis { return Millis{max(d, 0), true} }
 
-// Get is the duration and whether it is known.
+// Get returns the duration and reports whether it is present.
 func (m Millis) Get() (time.Duration, bool) { return m.d, m.ok }
 
-// Record tells everything about one finished HTTP request or TCP connection.
+// A Record describes one completed HTTP request or TCP connection.
 //
-// A zero field means "not known" unless its comment says otherwise. A Record lives in a struct that its owner reuses:
-// set it to Record{} and fill it again; nothing of it is kept after the calls that it is handed to have returned, save the
-// Peer and Service pointers, which must therefore point to values that never change.
+// A zero field means that the value is unknown, unless the field's comment
+// states otherwise.
+//
+// The owner of a Record reuses it by resetting it to Record{} and filling it in
+// again. A function that receives a Record retains no part of it after
+// returning, except for the [Peer] and [Service] pointers. The values that
+// those point to must therefore never change.
 type Record struct {
-	// Start is when the first byte of the request or connection came.
+	// Start is the time at which the first byte of the request or connection
+	// arrived.
 	Start time.Time
-	// Duration is from Start to the last byte sent downstream. Absent while the exchange is not complete; metrics then
-	// leave out the duration histogram.
+	// Duration is the time from Start until the last byte was sent downstream.
+	// It is absent until the request or connection is complete, and metrics
+	// then skip the duration histogram.
 	Duration Millis
-	// UpstreamServiceTime is what x-envoy-upstream-service-time says: from the request sent to the response's head. Absent
-	// when that header was not sent (suppress_envoy_headers), because logs then show none either.
+	// UpstreamServiceTime is the value of x-envoy-upstream-service-time: the
+	// time from sending the request upstream until the response headers
+	// arrived. It is absent if that header was not sent
+	// (suppress_envoy_headers), because logs show no value in that case either.
 	UpstreamServiceTime Millis
 
-	// Timing has the moments in between.
+	// Timing holds the times of the events between the start and the end of the
+	// request or connection.
 	Timing Timing
 
-	// Protocol is the version of the downstream request. Empty for TCP.
+	// Protocol is the HTTP version of the downstream request. It is empty for
+	// TCP.
 	Protocol Protocol
-	// UpstreamProtocol is the version used towards the upstream. Empty without one.
+	// UpstreamProtocol is the HTTP version of the upstream request. It is empty
+	// if there was no upstream request.
 	UpstreamProtocol Protocol
-	// GRPC is true when the request's content-type is application/grpc, with or without a suffix.
+	// GRPC reports whether the request's content-type is application/grpc, with
+	// or without a suffix.
 	GRPC bool
-	// HealthCheck is true for a request that a health check filter answered.
+	// HealthCheck reports whether a health check filter responded to the
+	// request.
 	HealthCheck bool
 
-	// Method, Scheme, Authority and Path are the request's pseudo-headers as they were sent upstream (after normalisation
-	// and rewriting). The path that the client sent is in x-envoy-original-path when it was rewritten.
+	// Method, Scheme, Authority and Path are the request's pseudo-headers as
+	// sent upstream, after normalization and rewriting. If the path was
+	// rewritten, the client's original path is in the x-envoy-original-path
+	// header.
 	Method, Scheme, Authority, Path string
-	// RequestHeaders, ResponseHeaders and ResponseTrailers are nil when there are none.
+	// RequestHeaders, ResponseHeaders and ResponseTrailers are the header
+	// blocks of the request and the response. Each is nil if there was no such
+	// block.
 	RequestHeaders, ResponseHeaders, ResponseTrailers Headers
-	// RequestID is x-request-id.
+	// RequestID is the value of the x-request-id header.
 	RequestID string
 
-	// ResponseCode is the HTTP status sent downstream, 0 when none was sent.
+	// ResponseCode is the HTTP status sent downstream, or 0 if no response was
+	// sent.
 	ResponseCode int
-	// ResponseCodeDetails says who set the code and why: "via_upstream", "rbac_access_denied_matched_policy[none]".
+	// ResponseCodeDetails identifies the component that set the response code
+	// and the reason, for example "via_upstream" or
+	// "rbac_access_denied_matched_policy[none]".
 	ResponseCodeDetails string
-	// LocalReplyBody is the text of an answer of the proxy's own, while a page is made of it; "" in logs, as in Envoy.
+	// LocalReplyBody is the body of a local reply. It is set only while the
+	// reply's body format is being rendered, so it is empty in access logs, as
+	// in Envoy.
 	LocalReplyBody string
-	// Flags are the response flags, in the order of being set.
+	// Flags holds the response flags in the order in which they were set.
 	Flags Flags
-	// GRPCStatus is the grpc-status of the answer, from trailers or headers.
+	// GRPCStatus is the grpc-status of the response, taken from its trailers or
+	// headers.
 	GRPCStatus GRPCStatus
-	// GRPCMessage is the grpc-message of the answer.
+	// GRPCMessage is the grpc-message of the response.
 	GRPCMessage string
-	// ConnectionTerminationDetails says why the proxy closed the downstream connection.
+	// ConnectionTerminationDetails is the reason that the proxy closed the
+	// downstream connection.
 	ConnectionTerminationDetails string
-	// UpstreamTransportFailureReason is the error of the failed upstream connection.
+	// UpstreamTransportFailureReason is the error with which the upstream
+	// connection failed.
 	UpstreamTransportFailureReason string
-	// Policy is the authorization policy that decided, as authz names it. Empty if none took part.
+	// Policy is the authorization policy that made the decision, as named by
+	// package authz. It is empty if no policy was involved.
 	Policy string
-	// Authz is what authorization policy said, and why.
+	// Authz holds the authorization decision and its reason.
 	Authz Authz
-	// Failure is why it failed, if it did and policy did not deny it. It may be kept.
+	// Failure describes why the request or connection failed. It is nil on
+	// success and for a policy denial. A consumer of the record may retain it.
 	Failure *failures.Failure
-	// Wanted is what somebody who is handed this record asks for beyond what is always there.
+	// Wanted is the optional data that the consumers of this record have
+	// requested.
 	Wanted Details
 
-	// BytesReceived and BytesSent count body bytes from and to the client (for TCP: payload).
+	// BytesReceived and BytesSent count the body bytes received from and sent
+	// to the client. For TCP they count payload bytes.
 	BytesReceived, BytesSent uint64
-	// WireBytesReceived and WireBytesSent count downstream bytes with headers and framing. The size metrics use them.
+	// WireBytesReceived and WireBytesSent count the downstream bytes, including
+	// headers and framing. The size metrics use these fields.
 	WireBytesReceived, WireBytesSent uint64
-	// UpstreamWireBytesReceived and UpstreamWireBytesSent are the same towards the upstream.
+	// UpstreamWireBytesReceived and UpstreamWireBytesSent count the upstream
+	// bytes, including headers and framing.
 	UpstreamWireBytesReceived, UpstreamWireBytesSent uint64
-	// HeaderBytesReceived and HeaderBytesSent count the header lines among the downstream bytes, as they look in HTTP/1.1 (so
-	// before compression), and the next two the same towards the upstream.
+	// HeaderBytesReceived and HeaderBytesSent count the downstream header bytes
+	// in their HTTP/1.1 form, that is, without compression.
+	// UpstreamHeaderBytesReceived and UpstreamHeaderBytesSent count the
+	// upstream header bytes in the same way.
 	HeaderBytesReceived, HeaderBytesSent                 uint64
 	UpstreamHeaderBytesReceived, UpstreamHeaderBytesSent uint64
-	// RequestMessages and ResponseMessages count gRPC messages, since the start of the stream.
+	// RequestMessages and ResponseMessages count the gRPC messages since the
+	// start of the stream.
 	RequestMessages, ResponseMessages uint64
-	// Attempts is how often the request was sent upstream: 1 without a retry, 0 when it never was.
+	// Attempts is the number of times that the request was sent upstream. It is
+	// 1 if there was no retry, and 0 if the request was never sent.
 	Attempts int
 
-	// DownstreamRemote is the client's address: that of the HBONE connection's peer, unless x-forwarded-for names another one.
-	// DownstreamLocal is the tunnel's target (service VIP and port).
+	// DownstreamRemote is the client's address. It is the peer address of the
+	// HBONE connection, unless x-forwarded-for specifies another address.
+	// DownstreamLocal is the tunnel's target: the service VIP and port.
 	DownstreamRemote, DownstreamLocal netip.AddrPort
-	// DownstreamDirectRemote is the peer of the transport connection; invalid means the same as DownstreamRemote.
+	// DownstreamDirectRemote is the peer address of the transport connection.
+	// If it is not valid, the address is the same as DownstreamRemote.
 	DownstreamDirectRemote netip.AddrPort
-	// ConnectionID numbers downstream connections from 1.
+	// ConnectionID identifies the downstream connection. IDs start at 1.
 	ConnectionID uint64
 	// RequestedServerName is the SNI of the downstream connection.
 	RequestedServerName string
 
-	// UpstreamHost is the endpoint as Envoy prints it: "10.1.2.3:8080", or "envoy://connect_originate/10.1.2.3:8080"
-	// when it is reached through HBONE. Empty if none was picked.
+	// UpstreamHost is the selected endpoint as Envoy prints it:
+	// "10.1.2.3:8080", or "envoy://connect_originate/10.1.2.3:8080" for an
+	// endpoint reached over HBONE. It is empty if no endpoint was selected.
 	UpstreamHost string
-	// UpstreamAddress is the endpoint's address.
+	// UpstreamAddress is the IP address and port of the selected endpoint.
 	UpstreamAddress netip.AddrPort
-	// Link is the connection to the endpoint; nil if there was none.
+	// Link is the upstream connection, or nil if there was none.
 	Link *Link
-	// EarlierHosts are the endpoints of the attempts before the last one, as UpstreamHost, joined by commas: of HTTP those that there
-	// was a connection to. EarlierLinks are the numbers of these connections.
+	// EarlierHosts lists the endpoints of all attempts before the last one, in
+	// the format of UpstreamHost and each followed by a comma. For HTTP it
+	// includes only the attempts that obtained a connection. EarlierLinks lists
+	// the IDs of those connections in the same way.
 	EarlierHosts, EarlierLinks string
-	// UpstreamCluster is the cluster's name, UpstreamClusterAlt its alt_stat_name (observability name) if it has one.
+	// UpstreamCluster is the name of the upstream cluster. UpstreamClusterAlt
+	// is the cluster's alt_stat_name (observability name), if it has one.
 	UpstreamCluster, UpstreamClusterAlt string
-	// RouteName is the name of the route entry; VirtualHost the name of the virtual host, FilterChain that of the chain, Listener that
-	// of its listener.
+	// RouteName, VirtualHost, FilterChain and Listener are the names of the
+	// route entry, virtual host, filter chain and listener that handled the
+	// request or connection.
 	RouteName, VirtualHost, FilterChain, Listener string
-	// Routings counts how often the route was looked for: more than once if a filter cleared it.
+	// Routings is the number of route lookups. It is greater than 1 if a filter
+	// cleared the route cache.
 	Routings int
 
-	// PeerPrincipal is the client's SPIFFE id (filter state io.istio.peer_principal), LocalPrincipal ours.
+	// PeerPrincipal is the client's SPIFFE ID (filter state
+	// io.istio.peer_principal). LocalPrincipal is the proxy's SPIFFE ID.
 	PeerPrincipal, LocalPrincipal string
-	// Source is the client's workload, Destination that of the endpoint. Each is nil while unknown, and is never changed
-	// once a Record points to it: metrics use the pointer as a key.
+	// Source is the client's workload and Destination is the endpoint's
+	// workload. Each is nil if unknown. A Peer must not be modified once a
+	// Record points to it, because metrics use the pointer as a key.
 	Source, Destination *Peer
-	// Service is the destination service, from the cluster's metadata (istio.services[0]). Immutable, like the peers.
+	// Service is the destination service, taken from the cluster's metadata
+	// (istio.services[0]). It must not be modified once a Record points to it.
 	Service *Service
 
-	// Metadata and FilterState are nil when there is none.
+	// Metadata and FilterState provide the metadata and filter state of the
+	// request or connection. Either may be nil.
 	Metadata    Metadata
 	FilterState FilterState
 
-	// TLS is what the handshake of this very downstream connection proved; nil inside a tunnel, and without TLS.
+	// TLS describes the TLS handshake of the downstream connection itself. It
+	// is nil for a plaintext connection and for traffic inside a tunnel.
 	TLS *TLS
 
-	// TraceID and SpanID are those of the request's span, in hex. Set by the tracer at the start of the span.
+	// TraceID and SpanID identify the request's span, in hexadecimal. The
+	// tracer sets them when it starts the span.
 	TraceID, SpanID string
-	// Sampled is true if that span will be exported.
+	// Sampled reports whether the request's span will be exported.
 	Sampled bool
-	// NoChain marks the record of a connection for which the listener found no filter chain: the listener's own log.
+	// NoChain reports whether the record is for a connection that matched no
+	// filter chain. Such a record is written to the listener's access log.
 	NoChain bool
 }
 
-// Link is a connection to an endpoint. It is immutable, and shared by all requests on the connection.
+// A Link describes an upstream connection. It is immutable and is shared by all
+// requests on that connection.
 type Link struct {
-	// ID numbers the upstream connections of this process from 1.
+	// ID identifies the upstream connection within this process. IDs start at 1.
 	ID uint64
-	// Local is our side; not valid through HBONE.
+	// Local is the local address of the connection. It is not valid for a
+	// connection over HBONE.
 	Local netip.AddrPort
-	// LocalText replaces Local where that is no socket address: "envoy://internal_client_address/".
+	// LocalText is printed instead of Local if the local address is not a
+	// socket address, for example "envoy://internal_client_address/".
 	LocalText string
-	// TLS is what the handshake with the endpoint itself proved: nil without one, and for the TLS of HBONE.
+	// TLS describes the TLS handshake with the endpoint itself. It is nil if
+	// there was no such handshake; the mTLS of an HBONE tunnel is not reported
+	// here.
 	TLS *TLS
 }
 
-// Service is a destination service.
+// A Service identifies a destination service.
 type Service struct {
 	Host      string // "reviews.default.svc.cluster.local"
 	Name      string // "reviews"
 	Namespace string // "default"
 }
 
-// Peer describes a workload: the client's, or the endpoint's. The fields are those of the workload metadata object that
-// Istio keeps in filter state (downstream_peer_obj, upstream_peer_obj). Empty means not known.
+// A Peer describes the workload of a client or an endpoint. Its fields are
+// those of the workload metadata object that Istio keeps in filter state
+// (downstream_peer_obj and upstream_peer_obj). An empty field is unknown.
 type Peer struct {
 	Namespace         string
 	Cluster           string
 	CanonicalService  string
 	CanonicalRevision string
-	App               string // workload discovery has no app label: the canonical service
-	Version           string // likewise the canonical revision
-	Workload          string
-	Type              string // "deployment", "pod", "job", "cronjob"
-	Name              string // of the instance: the pod
-	Identity          string // "spiffe://cluster.local/ns/default/sa/reviews"
-	Region, Zone      string
+	// App is the canonical service, because workload discovery provides no app
+	// label.
+	App string
+	// Version is the canonical revision, because workload discovery provides no
+	// version label.
+	Version      string
+	Workload     string
+	Type         string // "deployment", "pod", "job", "cronjob"
+	Name         string // instance (pod) name
+	Identity     string // "spiffe://cluster.local/ns/default/sa/reviews"
+	Region, Zone string
 }
 
-// peerFields are the names under which filter state shows a Peer, in the order of its text form.
+// peerFields lists the fields of a Peer under their filter state names, in the
+// order in which [Peer.AppendText] prints them.
 var peerFields = []struct {
 	name string
 	get  func(*Peer) string
@@ -267,8 +345,9 @@ var peerFields = []struct {
 	{"identity", func(p *Peer) string { return p.Identity }},
 }
 
-// PeerFieldGetter finds the accessor of a field by the name that filter state gives it ("workload", "service", …), once,
-// when a format is compiled. ok is false for a name that is no field.
+// PeerFieldGetter returns an accessor for the [Peer] field with the given
+// filter state name, such as "workload" or "service". It is meant to be called
+// once, when a format is compiled. ok is false if there is no such field.
 func PeerFieldGetter(name string) (get func(*Peer) string, ok bool) {
 	for _, f := range peerFields {
 		if f.name == name {
@@ -278,8 +357,9 @@ func PeerFieldGetter(name string) (get func(*Peer) string, ok bool) {
 	return nil, false
 }
 
-// AppendText adds the peer as Istio prints the object in %FILTER_STATE(downstream_peer_obj:PLAIN)%: name=value pairs of
-// what is known, joined by commas. The identity is no part of that form.
+// AppendText appends p to dst in the form that Istio prints for
+// %FILTER_STATE(downstream_peer_obj:PLAIN)%: comma-separated name=value pairs
+// for the non-empty fields. The identity is not included.
 func (p *Peer) AppendText(dst []byte) []byte {
 	first := true
 	for _, f := range peerFields {
@@ -296,7 +376,8 @@ func (p *Peer) AppendText(dst []byte) []byte {
 	return dst
 }
 
-// Struct is the peer as the struct in filter state "downstream_peer", without the fields that are not known.
+// Struct returns p as the protobuf struct that Istio stores in the filter state
+// object "downstream_peer". Empty fields are omitted.
 func (p *Peer) Struct() *structpb.Struct {
 	s := &structpb.Struct{Fields: map[string]*structpb.Value{}}
 	for _, f := range peerFields {

@@ -2,23 +2,27 @@ package telemetry
 
 import "time"
 
-// Moment is a point in the life of an exchange: the time since Record.Start, plus one nanosecond, so that the zero value is not
-// known.
+// A Moment is the time of an event in a request or connection, relative to
+// Record.Start. It is stored as the offset plus one nanosecond, so that the
+// zero value means unknown.
 type Moment time.Duration
 
-// At is the moment d after the start.
+// At returns the Moment that is d after Record.Start.
 func At(d time.Duration) Moment { return Moment(max(d, 0) + 1) }
 
-// Before is the moment d before the start.
+// Before returns the Moment that is d before Record.Start.
 func Before(d time.Duration) Moment { return min(startMoment-Moment(d), -1) }
 
-// SinceStart is how long after the start the moment was; absent if it is not known.
+// SinceStart returns the time from Record.Start to m. The result is absent if m
+// is unknown or precedes the start.
 func (m Moment) SinceStart() Millis { return m.After(startMoment) }
 
-// Offset is the time from the start to m, negative for what was before.
+// Offset returns the time from Record.Start to m. It is negative if m precedes
+// the start.
 func (m Moment) Offset() time.Duration { return time.Duration(m - startMoment) }
 
-// After is how long after the moment since m was; absent if either is not known, or they are in the wrong order.
+// After returns the time from since to m. The result is absent if either moment
+// is unknown or if m precedes since.
 func (m Moment) After(since Moment) Millis {
 	if m == 0 || since == 0 || m < since {
 		return Millis{}
@@ -26,47 +30,65 @@ func (m Moment) After(since Moment) Millis {
 	return Took(time.Duration(m - since))
 }
 
-// Timing are the moments of an exchange. Names in parentheses are those of Envoy's %COMMON_DURATION(from:to)%; the first byte
-// received from the client (DS_RX_BEG) is Record.Start. What is retried has the moments of the last attempt.
+// Timing holds the times of the events in a request or connection. The names in
+// parentheses are the time points of %COMMON_DURATION(from:to)%. The first byte
+// received from the client (DS_RX_BEG) is Record.Start. For a request that was
+// retried, the upstream times are those of the last attempt.
 type Timing struct {
-	// TunnelStart (TUNNEL_BEG) is when the CONNECT came whose tunnel the exchange is in. It is that of a tunnel's first exchange;
-	// before later ones the client just had nothing to ask.
+	// TunnelStart (TUNNEL_BEG) is when the CONNECT request of the enclosing
+	// tunnel arrived. It is set only for the first request in a tunnel, because
+	// the time before a later request is just client idle time.
 	TunnelStart Moment
-	// PolicyStart (POLICY_BEG) and PolicyEnd (POLICY_END) enclose the filters that decide who may pass, from the first to the end of
-	// the last. Known only if WantPolicyTime was wanted.
+	// PolicyStart (POLICY_BEG) is when the first access control filter started,
+	// and PolicyEnd (POLICY_END) is when the last one finished. They are set
+	// only if Record.Wanted includes [WantPolicyTime].
 	PolicyStart, PolicyEnd Moment
-	// DownstreamLastRx is the last byte of the request (DS_RX_END).
+	// DownstreamLastRx (DS_RX_END) is when the last byte of the request was
+	// received.
 	DownstreamLastRx Moment
-	// PoolWait (POOL_BEG) is when the request began to wait for a connection, PoolReady (POOL_END) when it had one.
+	// PoolWait (POOL_BEG) is when the request began to wait for an upstream
+	// connection. PoolReady (POOL_END) is when it obtained one.
 	PoolWait, PoolReady Moment
-	// ConnectStart (US_CX_BEG) and ConnectEnd (US_CX_END) are those of a connection that was made for this very exchange; Envoy
-	// repeats them for all exchanges of a connection. Connecting goes through all hops, TLS included, so HandshakeEnd (US_HS_END), which
-	// is known if the endpoint itself speaks TLS, is the same moment as ConnectEnd.
+	// ConnectStart (US_CX_BEG) and ConnectEnd (US_CX_END) are when the upstream
+	// connection attempt started and completed. They are set only if the
+	// connection was opened for this request, whereas Envoy repeats them for
+	// every request on a connection.
+	//
+	// Connecting covers all hops, including TLS. HandshakeEnd (US_HS_END)
+	// therefore equals ConnectEnd. It is set only if the endpoint itself uses
+	// TLS.
 	ConnectStart, ConnectEnd, HandshakeEnd Moment
-	// SessionEnd (DS_CX_END) is the end of a TCP session.
+	// SessionEnd (DS_CX_END) is when a TCP session ended.
 	SessionEnd Moment
-	// UpstreamFirstTx (US_TX_BEG) and UpstreamLastTx (US_TX_END) are the first and the last byte sent to the endpoint.
+	// UpstreamFirstTx (US_TX_BEG) and UpstreamLastTx (US_TX_END) are when the
+	// first and the last byte were sent to the endpoint.
 	UpstreamFirstTx, UpstreamLastTx Moment
-	// UpstreamFirstRx (US_RX_BEG), UpstreamFirstBody (US_RX_BODY_BEG) and UpstreamLastRx (US_RX_END) are what came back.
+	// UpstreamFirstRx (US_RX_BEG), UpstreamFirstBody (US_RX_BODY_BEG) and
+	// UpstreamLastRx (US_RX_END) are when the first byte, the first body byte
+	// and the last byte of the response were received from the endpoint.
 	UpstreamFirstRx, UpstreamFirstBody, UpstreamLastRx Moment
-	// DownstreamFirstTx (DS_TX_BEG) and DownstreamLastTx (DS_TX_END) are the answer's first and last byte to the client.
+	// DownstreamFirstTx (DS_TX_BEG) and DownstreamLastTx (DS_TX_END) are when
+	// the first and the last byte of the response were sent to the client.
 	DownstreamFirstTx, DownstreamLastTx Moment
 }
 
-// begin is Record.Start as a Moment.
+// startMoment is Record.Start expressed as a Moment.
 const startMoment Moment = 1
 
-// Hop is a part of an exchange's time.
+// A Hop is one named phase of a request, such as connecting to the endpoint.
+// See [Record.Hops].
 type Hop struct {
 	Name     string
 	From, To Moment
 }
 
-// Took is how long it took.
+// Took returns the duration of the phase.
 func (h Hop) Took() time.Duration { return time.Duration(h.To - h.From) }
 
-// Hops calls yield with the parts of the exchange's time that are known, one after the other, until it returns false: tunnel_wait,
-// policy, pool_wait, connect, first_byte (from the first byte of the request to the endpoint until its answer), body (of the answer).
+// Hops calls yield for each phase of the request whose start and end are known,
+// until yield returns false. The phases are, in order: tunnel_wait, policy,
+// pool_wait, connect, first_byte (from the first byte sent upstream to the
+// first byte of the response) and body (receiving the rest of the response).
 func (r *Record) Hops(yield func(Hop) bool) {
 	t := &r.Timing
 	pooled := t.PoolReady
@@ -85,7 +107,9 @@ func (r *Record) Hops(yield func(Hop) bool) {
 	}
 }
 
-// moments are Envoy's names, and those of ours that it lacks: Envoy takes other names for moments that filters may set.
+// namedMoments lists the time points that %COMMON_DURATION% accepts. In
+// addition to Envoy's names it has some that Envoy lacks. Envoy accepts those
+// too, because it treats any other name as a time point that a filter may set.
 var namedMoments = []struct {
 	name string
 	get  func(*Timing) Moment
@@ -102,7 +126,8 @@ var namedMoments = []struct {
 	{"US_RX_END", func(t *Timing) Moment { return t.UpstreamLastRx }},
 	{"DS_TX_BEG", func(t *Timing) Moment { return t.DownstreamFirstTx }},
 	{"DS_TX_END", func(t *Timing) Moment { return t.DownstreamLastTx }},
-	{"DS_CX_BEG", func(t *Timing) Moment { return min(t.SessionEnd, startMoment) }}, // of TCP alone
+	// Known only for TCP.
+	{"DS_CX_BEG", func(t *Timing) Moment { return min(t.SessionEnd, startMoment) }},
 	{"DS_CX_END", func(t *Timing) Moment { return t.SessionEnd }},
 	{"TUNNEL_BEG", func(t *Timing) Moment { return t.TunnelStart }},
 	{"POLICY_BEG", func(t *Timing) Moment { return t.PolicyStart }},
@@ -111,7 +136,9 @@ var namedMoments = []struct {
 	{"POOL_END", func(t *Timing) Moment { return t.PoolReady }},
 }
 
-// MomentGetter finds a moment by its name, once, when a format is compiled.
+// MomentGetter returns an accessor for the time point with the given
+// %COMMON_DURATION% name, such as "US_TX_BEG". It is meant to be called once,
+// when a format is compiled. ok is false if there is no such time point.
 func MomentGetter(name string) (get func(*Timing) Moment, ok bool) {
 	for _, m := range namedMoments {
 		if m.name == name {
@@ -121,10 +148,12 @@ func MomentGetter(name string) (get func(*Timing) Moment, ok bool) {
 	return nil, false
 }
 
-// PoolReady is how long the request waited for a connection (%UPSTREAM_CONNECTION_POOL_READY_DURATION%).
+// PoolReady returns how long the request waited for an upstream connection
+// (%UPSTREAM_CONNECTION_POOL_READY_DURATION%).
 func (r *Record) PoolReady() Millis { return r.Timing.PoolReady.After(r.Timing.PoolWait) }
 
-// BackendLatency is from the first byte sent to the endpoint to the last one received from it.
+// BackendLatency returns the time from the first byte sent to the endpoint to
+// the last byte received from it.
 func (r *Record) BackendLatency() Millis {
 	return r.Timing.UpstreamLastRx.After(r.Timing.UpstreamFirstTx)
 }

@@ -17,51 +17,58 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 )
 
-// What the admin port shows of a running server: with Ready and StartDrain, these make it an admin.Proxy.
+// The methods in this file expose the state of a running server to the admin
+// port. Together with Ready and StartDrain, they implement admin.Proxy.
 
-// Program returns the configuration in force.
+// CompiledConfig returns the active configuration.
 func (s *Server) CompiledConfig() *compiled.Config { return s.activeConfig.Load() }
 
-// Report returns the census of the configuration in force.
+// Report returns the unsupported-configuration report for the active
+// configuration.
 func (s *Server) Report() *config.Report { return s.updater.Report() }
 
-// Problems is the list of what is wrong with the server itself.
+// Problems returns the list of current problems of the waypoint itself.
 func (s *Server) Problems() *problems.List { return s.problems }
 
-// Failures returns what has failed, and why.
+// Failures returns the log of failed requests and TCP sessions, with their
+// causes.
 func (s *Server) Failures() *diagnosis.Log { return s.telemetry.failures }
 
-// Clusters returns the pools of the backends.
+// Clusters returns the manager of the upstream clusters and their connection
+// pools.
 func (s *Server) Clusters() *cluster.Manager { return s.clusters }
 
 // Secrets returns the certificate store.
 func (s *Server) Secrets() *identity.Store { return s.secrets }
 
-// XDS returns the client of istiod.
+// XDS returns the xDS client that receives configuration from istiod.
 func (s *Server) XDS() *xdsclient.Client { return s.xds }
 
-// ReopenLogs opens the files of access logs anew, after a rotation.
+// ReopenLogs reopens the access log files. Call it after log rotation.
 func (s *Server) ReopenLogs() error { return s.telemetry.logFiles.Reopen() }
 
-// Tap shows requests as they end, to whoever looks.
+// Tap returns the tap that publishes completed requests to its subscribers.
 func (s *Server) Tap() *tap.Tap { return &s.telemetry.tap }
 
-// Registry returns the metrics.
+// Registry returns the metrics registry.
 func (s *Server) Registry() *metrics.Registry { return s.telemetry.registry }
 
-// Node returns what istiod knows us by.
+// Node returns the xDS node that identifies this proxy to istiod.
 func (s *Server) Node() *corev3.Node { return s.cfg.Node }
 
-// Started returns when the server was made.
+// Started returns the time at which the server was created.
 func (s *Server) Started() time.Time { return s.startTime }
 
-// Workloads is the number of workloads known.
+// Workloads returns the number of workloads received through workload
+// discovery.
 func (s *Server) Workloads() int { return s.workloads.table.Len() }
 
-// Addresses returns where the listeners of the configuration in force are bound.
+// ListenAddrs returns the addresses to which the listeners of the active
+// configuration are bound.
 func (s *Server) ListenAddrs() []net.Addr { return s.tunnels.Addresses() }
 
-// Connections counts the HBONE connections that were accepted and those that are open.
+// Connections returns the total number of HBONE connections accepted and the
+// number that are currently open.
 func (s *Server) Connections() (accepted uint64, open int64) {
 	for _, a := range s.tunnels.Acceptors() {
 		accepted, open = accepted+a.Stats.Accepted.Load(), open+a.Stats.Active.Load()
@@ -69,5 +76,5 @@ func (s *Server) Connections() (accepted uint64, open int64) {
 	return accepted, open
 }
 
-// Draining tells whether the server is on its way out.
+// Draining reports whether the server has started to drain.
 func (s *Server) Draining() bool { return s.httpEnv.Draining.Load() }

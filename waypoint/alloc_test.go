@@ -1,6 +1,7 @@
 //go:build !race
 
-// The race detector makes sync.Pool forget at random, so allocations are counted without it.
+// The race detector makes sync.Pool drop items at random, so these tests count
+// allocations only without it.
 
 package waypoint_test
 
@@ -25,7 +26,8 @@ var plainResponse = append(
 	[]byte("HTTP/1.1 200 OK\r\nContent-Type: text/plain; charset=utf-8\r\nContent-Length: 500\r\n"+
 		"Date: Mon, 23 Nov 2026 18:00:00 GMT\r\n\r\n"), make([]byte, plainBodySize)...)
 
-// answerer answers requests and allocates nothing in doing so.
+// servePlainResponses responds to each request on c with plainResponse. It does
+// not allocate per request.
 func servePlainResponses(c net.Conn) {
 	defer func() { _ = c.Close() }()
 	buf := make([]byte, 4<<10)
@@ -44,7 +46,8 @@ func servePlainResponses(c net.Conn) {
 	}
 }
 
-// ask sends a request and reads its answer, n times, and allocates next to nothing in doing so.
+// sendPlainRequests sends plainRequest on c and reads the response, n times. It
+// allocates almost nothing.
 func sendPlainRequests(t *testing.T, c net.Conn, n int) {
 	request, buf := []byte(plainRequest), make([]byte, 4<<10)
 	for range n {
@@ -75,12 +78,18 @@ func sendPlainRequests(t *testing.T, c net.Conn, n int) {
 	}
 }
 
-// A request in a tunnel that is there, to an endpoint that is connected, costs the whole proxy less than one allocation, with what
-// istiod configures: metrics, request id, policy, retries. To that crypto/tls adds one for each record that it reads: two for a
-// request that is alone on its connections (and some more while a busy machine tears messages apart), next to none when requests come in
-// batches (0.4 in all, on two processors). Client and
-// destination are in the same process; what they allocate is measured without the proxy between them and does not count. They read
-// as many records as the proxy does.
+// TestAllocationsPerRequest verifies that the proxy allocates less than once
+// per request, given an open tunnel and an established upstream connection. The
+// configuration is istiod's, with metrics, request IDs, a policy and retries.
+//
+// In addition, crypto/tls allocates once for each record that it reads. That
+// adds two allocations for a request that is alone on its connections, and more
+// if a busy machine splits messages. It adds almost none when requests arrive
+// in batches (0.4 in total on two CPUs).
+//
+// The client and the destination run in the same process. Their allocations are
+// measured without the proxy and subtracted. They read as many records as the
+// proxy does.
 func TestAllocationsPerRequest(t *testing.T) {
 	m := newSampleMesh(t, withoutTimeouts)
 	m.startHBONEPod(podV1, servePlainResponses)
@@ -90,7 +99,7 @@ func TestAllocationsPerRequest(t *testing.T) {
 	for _, row := range []struct {
 		tunnels int
 		limit   float64
-	}{{1, 2 + 1}, {50, 2}} { // how large the batches are is the machine's business
+	}{{1, 2 + 1}, {50, 2}} { // The batch size depends on the machine.
 		proxied := allocsPerRequest(t, m.newClient("sleep"), httpVIP, row.tunnels)
 		direct := allocsPerRequest(t, m.newDirectClient(podV1), podV1+":5000", row.tunnels)
 		t.Logf("%d tunnels: %.2f allocations for a request through the waypoint, %.2f beside it", row.tunnels,
@@ -102,7 +111,9 @@ func TestAllocationsPerRequest(t *testing.T) {
 	}
 }
 
-// perRequest opens tunnels and counts the process's allocations while all of them make requests.
+// allocsPerRequest opens the given number of tunnels to authority and sends
+// requests on all of them concurrently. It returns the number of allocations
+// per request in the whole process.
 func allocsPerRequest(t *testing.T, c *hboneClient, authority string, tunnels int) float64 {
 	t.Helper()
 	const warm, requests = 2000, 20_000

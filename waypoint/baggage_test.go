@@ -17,8 +17,10 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 )
 
-// Where workload discovery does not know an endpoint, its proxy is asked, if that is configured: for requests of both versions of HTTP, on
-// connections that are new and kept.
+// TestDestinationLabelsFromBaggage verifies that an endpoint unknown to
+// workload discovery is identified by the baggage header from its proxy, if
+// propagate_response_headers is set. It covers HTTP/1.1 and HTTP/2, on new and
+// reused connections.
 func TestDestinationLabelsFromBaggage(t *testing.T) {
 	for _, propagate := range []bool{true, false} {
 		m := newSampleMesh(t)

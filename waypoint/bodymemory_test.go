@@ -30,12 +30,16 @@ import (
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 )
 
-// A bodyHolder is a configuration that makes the proxy buffer bodies.
+// A bufferingCase is a configuration that makes the proxy buffer bodies.
 type bufferingCase struct {
-	name            string
-	configure       func(*testMesh)
-	buffersResponse bool // The response body is held, not the request body.
-	bestEffort      bool // Requests continue when there is no memory.
+	name      string
+	configure func(*testMesh)
+	// buffersResponse is true if the response body is buffered instead of the
+	// request body.
+	buffersResponse bool
+	// bestEffort is true if requests continue when the memory budget is
+	// exhausted.
+	bestEffort bool
 }
 
 func bufferingCases(t *testing.T) []bufferingCase {
@@ -102,7 +106,8 @@ func bufferingCases(t *testing.T) []bufferingCase {
 		{name: "transcoder request stream", configure: transcoder(true)},
 		{name: "transcoder response stream", configure: transcoder(true), buffersResponse: true},
 		{name: "Go request", configure: middleware(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
-			_, _ = io.ReadAll(r.Body) // Ignoring the error must not let the request through.
+			// Ignoring the error must not let the request through.
+			_, _ = io.ReadAll(r.Body)
 			next.ServeHTTP(w, r)
 		})},
 		{name: "Go response", buffersResponse: true,
@@ -121,8 +126,9 @@ func bufferingCases(t *testing.T) []bufferingCase {
 	}
 }
 
-// liveHeapAndStacks returns the memory that is in use. The collector counts all
-// allocations during a cycle as live, so those are subtracted.
+// liveHeapAndStacks returns the number of bytes in use by live heap objects and
+// goroutine stacks. The garbage collector counts all allocations during a cycle
+// as live, so those are subtracted.
 func liveHeapAndStacks() int64 {
 	read := func(name string) int64 {
 		sample := []metrics.Sample{{Name: name}}
@@ -136,12 +142,14 @@ func liveHeapAndStacks() int64 {
 	return read("/gc/heap/live:bytes") - allocated + read("/memory/classes/heap/stacks:bytes")
 }
 
-// Peers stall just before the end of 64 MB of bodies, with the buffer budget of
-// a 64 MiB pod. The proxy fails what does not fit, and frees everything when the
-// clients leave.
+// TestFiltersStayWithinTheMemoryBudget verifies that the proxy fails the
+// requests whose bodies do not fit its buffer budget, and frees all memory when
+// the clients disconnect. The peers stall just before the end of 64 MB of
+// bodies, and the budget is that of a 64 MiB pod.
 func TestFiltersStayWithinTheMemoryBudget(t *testing.T) {
 	const clients, size, budget = 64, 1_000_000, 16 << 20
-	// It begins like a JSON array and like a gRPC message, for the transcoder.
+	// For the transcoder, the upload starts like a JSON array and the download
+	// starts like a gRPC message.
 	upload := append([]byte(`[{"a":"`), make([]byte, size)...)[:size]
 	download := append(binary.BigEndian.AppendUint32([]byte{0}, size), make([]byte, size)...)[:size]
 	for _, holder := range bufferingCases(t) {
@@ -222,7 +230,8 @@ func TestFiltersStayWithinTheMemoryBudget(t *testing.T) {
 			client.conn.Close(nil)
 			running.Wait()
 			testutil.Eventually(t, "the release of memory and goroutines", func() error {
-				const luaStates = 2 << 20 // They stay for the next request.
+				// Lua states are kept for the next request.
+				const luaStates = 2 << 20
 				held, heap := m.server.BufferBudget().Held(), liveHeapAndStacks()-before
 				if held > 0 && !strings.HasPrefix(holder.name, "Lua") || held > luaStates || heap > budget/2 {
 					return fmt.Errorf("%d bytes are reserved, and the heap has grown by %d", held, heap)

@@ -11,9 +11,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint"
 )
 
-// A certificate that nobody renews is announced, and the pod leaves its service before clients refuse it. It comes back with a new one.
+// TestExpiringCertificateFailsReadiness verifies that the proxy reports a
+// certificate that is not renewed, and becomes unready before clients start to
+// reject the certificate. A new certificate makes the proxy ready again.
 func TestExpiringCertificateFailsReadiness(t *testing.T) {
-	t.Parallel() // it waits
+	t.Parallel() // mostly waits
 	m := newSampleMesh(t, withoutPolicy)
 	log := &syncBuffer{}
 	m.logger = slog.New(slog.NewTextHandler(log, nil))
@@ -24,9 +26,9 @@ func TestExpiringCertificateFailsReadiness(t *testing.T) {
 		testutil.NoError(t, m.server.Secrets().SetWorkloadCertificate(cert, key))
 		return time.Now().Add(life)
 	}
-	end := replace(10 * time.Second) // and dated back by a minute
+	end := replace(10 * time.Second) // also backdated by a minute
 	testutil.NoError(t, m.server.Ready())
-	var ready time.Time // it still was, then or later
+	var ready time.Time // last time the server was seen ready
 	testutil.Eventually(t, "not ready", func() error {
 		if now := time.Now(); m.server.Ready() == nil {
 			ready = now
@@ -34,7 +36,8 @@ func TestExpiringCertificateFailsReadiness(t *testing.T) {
 		}
 		return nil
 	})
-	if ready.After(end.Add(-time.Second / 2)) { // it leaves a tenth of its life before
+	// Readiness ends a tenth of the lifetime before the certificate expires.
+	if ready.After(end.Add(-time.Second / 2)) {
 		t.Errorf("the pod was ready %s before clients began to refuse it", end.Sub(ready))
 	}
 	m.server.Problems().LogChanges()

@@ -20,14 +20,20 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// Clients that give up at any moment, and backends that answer early, late, in pieces or not at all, do no harm to those who
-// behave: each of their requests gets its own answer. Neither do pushes that change the chain, and so ask about all of them again. (The connection to a pod is shared, and pods count resets.)
+// TestAbortedRequestsDoNotAffectOthers verifies that every request of a
+// well-behaved client gets the correct response while other traffic misbehaves.
+// Other clients abort at random moments, and backends respond early, late, in
+// chunks or not at all. Meanwhile, pushes change the filter chain, so all
+// requests are rechecked.
+//
+// Interference is possible because the connection to a pod is shared, and pods
+// count resets.
 func TestAbortedRequestsDoNotAffectOthers(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy, withoutTimeouts)
 	backend := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		id := r.Header.Get("X-Id")
 		switch r.Header.Get("X-Mode") {
-		case "early": // before the request's body
+		case "early": // before reading the request body
 			w.WriteHeader(http.StatusOK)
 			fmt.Fprint(w, id)
 			return
@@ -73,7 +79,7 @@ func TestAbortedRequestsDoNotAffectOthers(t *testing.T) {
 		defer close(pushed)
 		for i := range 20 {
 			m.editMainListener(denyRequests(t, fmt.Sprint("/elsewhere/", i)))
-			time.Sleep(100 * time.Millisecond) // a few hundred requests
+			time.Sleep(100 * time.Millisecond) // time for a few hundred requests
 		}
 	}()
 	var n, good, bad atomic.Int64
@@ -206,7 +212,8 @@ func TestAbortedRequestsDoNotAffectOthers(t *testing.T) {
 	testutil.Eventually(t, "nothing is left of it all", m.checkIdle)
 }
 
-// atRest tells whether no counter of what is under way has kept anything.
+// checkIdle returns an error if any gauge of in-flight requests, connections or
+// buffered bytes is not zero.
 func (m *testMesh) checkIdle() error {
 	var b strings.Builder
 	if err := m.server.Registry().WriteProxy(&b); err != nil {

@@ -18,8 +18,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A client may leave at any moment, and that is no error: its tunnel ends in order, or with NO_ERROR or CANCEL. ztunnel logs every other reset as
-// an error. It says END_STREAM for a client that has gone, and CANCEL when more comes for it.
+// TestClientDisconnectEndsTunnelCleanly verifies that a client can disconnect
+// at any moment without causing an error. The tunnel must end normally or be
+// reset with NO_ERROR or CANCEL, because ztunnel logs every other reset as an
+// error. When a client disconnects, ztunnel sends END_STREAM, and then CANCEL
+// if more data arrives for that client.
 func TestClientDisconnectEndsTunnelCleanly(t *testing.T) {
 	t.Parallel()
 	m := newSampleMesh(t, withoutPolicy)
@@ -31,7 +34,7 @@ func TestClientDisconnectEndsTunnelCleanly(t *testing.T) {
 			return
 		}
 		if string(first) == "bytes" {
-			_, _ = io.Copy(c, in) // until the client ends
+			_, _ = io.Copy(c, in) // until the client closes
 			return
 		}
 		httpApp(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -75,7 +78,7 @@ func TestClientDisconnectEndsTunnelCleanly(t *testing.T) {
 	)
 	for _, sent := range []struct {
 		when, bytes string
-		response    string // is waited for before the client leaves
+		response    string // awaited before the client disconnects
 	}{
 		{when: "without a word"},
 		{when: "in a method", bytes: "GE"},
@@ -101,7 +104,7 @@ func TestClientDisconnectEndsTunnelCleanly(t *testing.T) {
 	} {
 		for _, to := range []string{httpVIP, grpcVIP, sniffedVIP, tcpVIP} {
 			if sent.response != "" && to == tcpVIP && strings.Contains(sent.when, "HTTP/2") {
-				continue // the pod answers as it likes
+				continue // the pod's response is unpredictable
 			}
 			t.Run(sent.when+" to "+to, func(t *testing.T) {
 				t.Parallel()
@@ -113,7 +116,8 @@ func TestClientDisconnectEndsTunnelCleanly(t *testing.T) {
 	}
 }
 
-// readAhead is a connection whose first bytes lie in a buffer.
+// A bufferedConn is a net.Conn that reads through a bufio.Reader, which already
+// holds the connection's first bytes.
 type bufferedConn struct {
 	net.Conn
 	in *bufio.Reader
@@ -121,7 +125,9 @@ type bufferedConn struct {
 
 func (c *bufferedConn) Read(p []byte) (int, error) { return c.in.Read(p) }
 
-// leave sends bytes into a new tunnel, waits for the answer, if there is to be one, leaves, and returns what the waypoint says to that.
+// sendAndDisconnect writes bytes to a new tunnel, waits for response if it is
+// not empty, and then disconnects as ztunnel would. It returns an error if the
+// waypoint ends the tunnel in a way that ztunnel logs as an error.
 func (m *testMesh) sendAndDisconnect(t *testing.T, to, bytes, response string) error {
 	s, err := m.newClient("sleep").conn.Open()
 	testutil.NoError(t, err)
@@ -139,9 +145,10 @@ func (m *testMesh) sendAndDisconnect(t *testing.T, to, bytes, response string) e
 			return fmt.Errorf("after %q: %w", got.String(), err)
 		}
 	}
-	err = tunnel.CloseWrite() // of a tunnel that has ended already, maybe
+	err = tunnel.CloseWrite() // the tunnel may have ended already
 	for n := 0; err == nil; n, err = tunnel.Read(b) {
-		if n > 0 && response != "" { // nobody is there any more to take it
+		// The client has disconnected and cannot receive this data.
+		if n > 0 && response != "" {
 			tunnel.Reset(message.Cancel)
 			return nil
 		}

@@ -19,8 +19,9 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 )
 
-// A mistake that costs a column of a log, and one that costs a port its traffic, are named in the proxy's own log: once, and not again with each
-// push.
+// TestConfigErrorsAreLoggedOnce verifies that the proxy logs each configuration
+// error once, and not again on each push. One error only drops a column of an
+// access log, and the other makes a port fail closed.
 func TestConfigErrorsAreLoggedOnce(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "log")
 	m := newSampleMesh(t, editHTTP(func(h *hcmv3.HttpConnectionManager) {

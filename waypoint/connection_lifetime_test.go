@@ -26,8 +26,9 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
-// node is a client's ztunnel: it keeps one connection to the waypoint for as long as that takes new tunnels, and then chooses a
-// replica anew. What it has sent it does not send again.
+// A fakeZtunnel imitates a client's ztunnel. It uses one connection to the
+// waypoint for as long as that connection accepts new tunnels, and then
+// connects to the next replica. It never resends data.
 type fakeZtunnel struct {
 	replicas []*testMesh
 
@@ -46,7 +47,9 @@ func (n *fakeZtunnel) currentClient() *hboneClient {
 	return n.current
 }
 
-// tunnel opens a tunnel. A connection may have learnt since it was chosen that it takes no more: then nothing was sent.
+// openTunnel opens a tunnel to the HTTP port. It retries if the selected
+// connection has just stopped accepting tunnels, because nothing was sent in
+// that case.
 func (n *fakeZtunnel) openTunnel() (net.Conn, error) {
 	for {
 		c, err := n.currentClient().openTunnel(httpVIP)
@@ -63,8 +66,10 @@ func (n *fakeZtunnel) httpClient() *http.Client {
 	}}
 }
 
-// One client whose connections are worn out again and again loses nothing, neither small requests nor a long one that has seen many
-// of them end; and two replicas share its load, although it never has more than one connection that it uses.
+// TestConnectionRotationSpreadsLoad verifies that a client loses no requests
+// when its connections repeatedly reach their lifetime limit. This includes a
+// long request that outlasts many rotations. It also verifies that two replicas
+// share the load, although the client uses only one connection at a time.
 func TestConnectionRotationSpreadsLoad(t *testing.T) {
 	for name, life := range map[string]compiled.ConnectionLifetime{
 		"by number": {MaxRequests: 20, Jitter: 50},
@@ -81,7 +86,7 @@ func TestConnectionRotationSpreadsLoad(t *testing.T) {
 					served[i].Add(1)
 					if r.URL.Path == "/hello/long" {
 						w.WriteHeader(http.StatusOK)
-						_ = http.NewResponseController(w).Flush() // the client sees what fails
+						_ = http.NewResponseController(w).Flush() // an error shows at the client
 						<-release
 					}
 					fmt.Fprint(w, "done")
@@ -144,7 +149,8 @@ func (n *fakeZtunnel) connectionCount() int {
 	return n.dialCount
 }
 
-// Limits that xDS sets count, and those of the settings do not beside them: on the HBONE port, and on what is inside a tunnel.
+// TestConnectionLifetimeFromXDS verifies that lifetime limits from xDS replace
+// those in Config, both on the HBONE port and for connections inside a tunnel.
 func TestConnectionLifetimeFromXDS(t *testing.T) {
 	options := func(edit func(*corev3.HttpProtocolOptions)) func(*listenerv3.Listener) {
 		return func(l *listenerv3.Listener) {
@@ -207,17 +213,20 @@ func TestConnectionLifetimeFromXDS(t *testing.T) {
 		return nil
 	})
 
-	// By age, with jitter: the connection and what is in it.
+	// Now limit the age, with jitter, of both the HBONE connection and the
+	// connections inside its tunnels.
 	aged := options(func(o *corev3.HttpProtocolOptions) {
 		o.MaxRequestsPerConnection, o.MaxConnectionDuration = nil, durationpb.New(50*time.Millisecond)
 		o.MaxConnectionDurationJitter = &typev3.Percent{Value: 10}
 	})
 	m.editListener("connect_terminate", aged)
 	m.editMainListener(aged)
-	testutil.Eventually(t, "GOAWAY and Connection: close by age", func() error { // when the new limits have come
+	// Retry until the new limits are active.
+	testutil.Eventually(t, "GOAWAY and Connection: close by age", func() error {
 		cl := m.newClient("sleep")
 		c := cl.http1Client(httpVIP)
-		if _, err := get(c); err != nil { // the connection may be too old for its first tunnel already
+		// The connection may expire before its first tunnel opens.
+		if _, err := get(c); err != nil {
 			return err
 		}
 		time.Sleep(60 * time.Millisecond)

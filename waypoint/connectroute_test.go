@@ -16,7 +16,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
 )
 
-// A CONNECT comes over mutual TLS, so a route that asks for a verified client certificate takes it, and one that asks for none does not.
+// TestConnectRouteMatchesClientCertificate verifies that a CONNECT request,
+// which always uses mutual TLS, matches a route that requires a verified client
+// certificate. It must not match a route that requires the absence of a
+// certificate.
 func TestConnectRouteMatchesClientCertificate(t *testing.T) {
 	t.Parallel()
 	directResponse := func(certificate bool, status uint32) *routev3.Route {

@@ -26,7 +26,8 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 )
 
-// fileLog is an access_log entry that writes text to a file.
+// fileAccessLog returns an access_log entry that writes lines in the given
+// format to the file at path.
 func fileAccessLog(t *testing.T, path, format string) *accesslogv3.AccessLog {
 	t.Helper()
 	file, err := anypb.New(&filev3.FileAccessLog{Path: path, AccessLogFormat: &filev3.FileAccessLog_LogFormat{
@@ -38,7 +39,8 @@ func fileAccessLog(t *testing.T, path, format string) *accesslogv3.AccessLog {
 	}
 }
 
-// editTCP changes the tcp_proxy filters.
+// editTCPProxy returns a listener edit that applies edit to every tcp_proxy
+// filter.
 func editTCPProxy(edit func(*tcpv3.TcpProxy)) func(*listenerv3.Listener) {
 	return func(l *listenerv3.Listener) {
 		for _, c := range l.GetFilterChains() {
@@ -56,7 +58,8 @@ func editTCPProxy(edit func(*tcpv3.TcpProxy)) func(*listenerv3.Listener) {
 	}
 }
 
-// linesOf waits until a file has n lines.
+// waitForLines waits until the file at path has at least n lines, and returns
+// its lines.
 func waitForLines(t *testing.T, path string, n int) []string {
 	t.Helper()
 	var lines []string
@@ -71,7 +74,7 @@ func waitForLines(t *testing.T, path string, n int) []string {
 	return lines
 }
 
-// safeBuffer is a buffer for several goroutines.
+// A syncBuffer is a bytes.Buffer that is safe for concurrent use.
 type syncBuffer struct {
 	mu sync.Mutex
 	b  bytes.Buffer
@@ -89,8 +92,11 @@ func (s *syncBuffer) String() string {
 	return s.b.String()
 }
 
-// "Which policy denied this request, and why?" is answered by a line of the proxy's own log beside Istio's access log, whose format
-// nothing is added to, and by %DYNAMIC_METADATA(authz:…)% in formats that ask. For HTTP and TCP, with what a real istiod sent.
+// TestDenialReportsPolicyAndReason verifies that the proxy reports which policy
+// denied a request, and why. Both appear in the proxy's own log, and in access
+// logs whose format uses %DYNAMIC_METADATA(authz:...)%. Istio's default access
+// log format stays unchanged. The test covers HTTP and TCP, with configuration
+// recorded from a real istiod.
 func TestDenialReportsPolicyAndReason(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -140,7 +146,8 @@ func TestDenialReportsPolicyAndReason(t *testing.T) {
 		`" 403 - rbac_access_denied_matched_policy[none] - "-" 0 19 `) || strings.Contains(got, "ALLOW") {
 		t.Errorf("the line in Istio's format is %s", got)
 	}
-	for i, want := range []string{`^\d+ \d+ \d+ \d+ \d+ \d+$`, `^- \d+ - - - -$`} { // the second request is on the same tunnel, and goes nowhere
+	// The second request reuses the tunnel and is never forwarded.
+	for i, want := range []string{`^\d+ \d+ \d+ \d+ \d+ \d+$`, `^- \d+ - - - -$`} {
 		if got := waitForLines(t, timed, 2)[i]; !regexp.MustCompile(want).MatchString(got) {
 			t.Errorf("times %s", got)
 		}
@@ -176,7 +183,9 @@ func TestDenialReportsPolicyAndReason(t *testing.T) {
 	}
 }
 
-// Who wants all in one line has the reason put at its end, whatever format istiod sends.
+// TestDenialReasonAppendedToAccessLog verifies that Config.LogDenialReasons
+// appends the reason to each access log line, regardless of the format that
+// istiod configures.
 func TestDenialReasonAppendedToAccessLog(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "log")

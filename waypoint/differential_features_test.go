@@ -26,17 +26,19 @@ import (
 	xdstype "github.com/cncf/xds/go/udpa/type/v1"
 )
 
-// partKind says what the waypoint makes of a part.
+// A featureKind classifies a configFeature by how the waypoint handles it.
 type featureKind uint8
 
 const (
 	featureSupported   featureKind = iota
-	featureUnsupported             // it could refuse requests
-	featureIgnored                 // not honoured either, and decides nothing
-	featureInvalid                 // no Envoy would take it
+	featureUnsupported             // not supported, and could deny requests
+	featureIgnored                 // not supported, but affects no decision
+	featureInvalid                 // Envoy would also reject it
 )
 
-// part is something that a configuration may have, for the HTTP port or, in front of all, for both.
+// A configFeature is a filter, route or setting that a random configuration may
+// contain. It applies to the HTTP port, or to both ports if it is a network
+// filter.
 type configFeature struct {
 	name             string
 	kind             featureKind
@@ -45,17 +47,23 @@ type configFeature struct {
 	effect           featureEffect
 }
 
-// partEffect says how adding a part affects in-flight requests.
+// A featureEffect describes how adding a configFeature affects in-flight
+// requests.
 type featureEffect uint8
 
 const (
-	effectOther     featureEffect = iota
-	effectGuard                   // a filter that could reject requests; callCounts counts its calls
-	effectRewrite                 // a filter that changes request headers
-	effectRouteOnly               // an unsupported route, which fails closed only for its own requests
+	effectOther featureEffect = iota
+	// effectGuard marks a filter that could reject requests. callCounts counts
+	// its calls.
+	effectGuard
+	effectRewrite // a filter that changes request headers
+	// effectRouteOnly marks an unsupported route, which fails closed only for
+	// the requests that match it.
+	effectRouteOnly
 )
 
-// withEffect returns the names of the parts that have one of the effects.
+// namesWithEffect returns the names of the features in s that have one of the
+// given effects.
 func (s featureList) namesWithEffect(effects ...featureEffect) (names []string) {
 	for _, p := range s {
 		if slices.Contains(effects, p.effect) {
@@ -65,7 +73,8 @@ func (s featureList) namesWithEffect(effects ...featureEffect) (names []string) 
 	return names
 }
 
-// setup is the configuration of a service: parts in the order in which they were put in.
+// A featureList is the configuration of a service. It lists the features in the
+// order in which they are applied.
 type featureList []*configFeature
 
 func (s featureList) String() string { return strings.Join(s.names(nil), ", ") }
@@ -83,7 +92,8 @@ next:
 	return names
 }
 
-// decides names what can make a difference to an answer.
+// behaviorKey returns the joined names of the features in s that can affect a
+// response. It omits ignored and invalid features.
 func (s featureList) behaviorKey() string {
 	return strings.Join(s.names([]featureKind{featureIgnored, featureInvalid}), ", ")
 }
@@ -198,7 +208,8 @@ var serviceFeatures = []configFeature{
 	}, nil, effectOther},
 }
 
-// ofConnect are parts of the port that all come in at.
+// connectFeatures are the features for the connect_terminate listener, which
+// all tunnels pass through.
 var connectFeatures = []configFeature{
 	{"DENY of tunnels to 10.97.0.1…", featureSupported,
 		httpFilterEdit(denyFilter(headerPermission(":authority", &matcherv3.StringMatcher{
@@ -240,7 +251,8 @@ func directResponseRoute(status uint32) *routev3.Route {
 	}
 }
 
-// packed panics: what is packed is known.
+// mustPackAny wraps m in an Any. It panics on error, because the tests pack
+// only known messages.
 func mustPackAny(m proto.Message) *anypb.Any {
 	a, err := anypb.New(m)
 	if err != nil {
@@ -267,7 +279,8 @@ func networkFilterFactory(config proto.Message) func() *listenerv3.Filter {
 	}
 }
 
-// unknown is an extension by its type alone.
+// emptyTypedStruct returns an extension configuration that has only a type
+// name.
 func emptyTypedStruct(name string) proto.Message {
 	return &xdstype.TypedStruct{TypeUrl: "type.googleapis.com/" + name}
 }
@@ -294,7 +307,8 @@ func headerPermission(name string, value *matcherv3.StringMatcher) *rbacv3.Permi
 		Name: name, HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: value}}}}
 }
 
-// writes is a filter that sets x-who.
+// setWhoHeaderFilter returns a filter configuration that sets the x-who request
+// header to the given value.
 func setWhoHeaderFilter(who string) proto.Message {
 	return &mutationv3.HeaderMutation{
 		Mutations: &mutationv3.Mutations{RequestMutations: []*mutationrulesv3.HeaderMutation{{
@@ -304,7 +318,8 @@ func setWhoHeaderFilter(who string) proto.Message {
 	}
 }
 
-// counter is a Go filter that counts its calls under the given name.
+// countingFilter returns the configuration of a Go filter that counts its calls
+// under the given name.
 func countingFilter(name string) proto.Message {
 	return &wasmhttpv3.Wasm{Config: &wasmv3.PluginConfig{
 		Name: "count", Configuration: mustPackAny(wrapperspb.String(`{"Part": "` + name + `"}`)),
@@ -319,7 +334,8 @@ func countingFilter(name string) proto.Message {
 	}}
 }
 
-// perFilter returns the typed_per_filter_config for one filter.
+// perFilterConfig returns a typed_per_filter_config map with config for the
+// named filter.
 func perFilterConfig(name string, config proto.Message) map[string]*anypb.Any {
 	return map[string]*anypb.Any{name: mustPackAny(config)}
 }

@@ -31,7 +31,8 @@ func (c *callCounts) add(id, part string) {
 	c.byID[id][part]++
 }
 
-// countCalls installs the extension and the service that the guard parts use.
+// countCalls installs the counting middleware and the authorization service
+// that the guard features use. It returns their call counts.
 func (m *testMesh) countCalls() *callCounts {
 	c := &callCounts{byID: map[string]map[string]int{}}
 	m.serveAuthorizer(func(_ context.Context, r *authv3.AttributeContext_HttpRequest) {
@@ -49,8 +50,8 @@ func (m *testMesh) countCalls() *callCounts {
 	return c
 }
 
-// check verifies that each guard of the configuration that admitted s has seen it
-// exactly once, and that no other guard has.
+// checkGuardCalls returns an error unless each guard of the configuration that
+// admitted s has seen the session exactly once, and no other guard has seen it.
 func (c *callCounts) checkGuardCalls(s *echoSession) error {
 	want := map[string]int{}
 	for _, p := range s.admittedBy {
@@ -66,7 +67,8 @@ func (c *callCounts) checkGuardCalls(s *echoSession) error {
 	return nil
 }
 
-// A fate is what must happen to a session that is open during a push.
+// A sessionOutcome is the required effect of a push on a session that is open
+// during the push.
 type sessionOutcome string
 
 const (
@@ -75,8 +77,9 @@ const (
 	outcomeMayDrain sessionOutcome = "may drain" // The rules allow both.
 )
 
-// fateOf returns the fate of a session of the given kind. fresh is what a
-// waypoint that starts with the new configuration does with the same request.
+// expectedOutcome returns the required effect of the last push on the open
+// session of the given kind to s. fresh is the result of the same request on a
+// waypoint that started with the new configuration.
 func (x *pushSimulation) expectedOutcome(kind string, s *simulatedService, fresh admissionResult) sessionOutcome {
 	isHTTP := kind != "TCP"
 	before, now := s.prevFeatures.namesWithEffect(effectGuard, effectRewrite),
@@ -93,24 +96,29 @@ func (x *pushSimulation) expectedOutcome(kind string, s *simulatedService, fresh
 	case fresh == sessionAdmitted && !x.shortDrainTime:
 		return outcomeContinue
 	case isHTTP && s.features.hasKind(featureInvalid):
-		return outcomeMayDrain // The chain either fails closed or keeps its last valid routes.
+		// The chain either fails closed or keeps its last valid routes.
+		return outcomeMayDrain
 	case x.shortDrainTime && (failsClosed || newGuard || fresh == sessionDenied):
 		return outcomeReset
 	case failsClosed:
 		return outcomeContinue
 	case fresh == sessionDenied && kind == kindAwaitingResponse:
-		return outcomeContinue // The upstream has it, so it completes within the drain time.
+		// The upstream already has the request, so it completes within the
+		// drain time.
+		return outcomeContinue
 	case !sameStages:
 		return outcomeMayDrain
 	case fresh == sessionDenied:
 		return outcomeReset
 	}
-	return outcomeContinue // It is allowed, or only the routes have changed.
+	// The request is allowed, or only the routes have changed.
+	return outcomeContinue
 }
 
-// checkSessions verifies the fate of the sessions that were open during the push,
-// and then opens those that are missing. c is a client of a fresh waypoint, and
-// long has the clients of the waypoint that got the push.
+// checkSessions verifies the outcome of the service's sessions that were open
+// during the push, and then opens the missing sessions. c is a client of a
+// freshly started waypoint. long holds the clients of the waypoint that
+// received the push, by session kind.
 func (x *pushSimulation) checkSessions(t *testing.T, service int, c *hboneClient, long map[string]*hboneClient) {
 	s := x.services[service]
 	for kind, open := range sessionOpeners {
@@ -131,7 +139,8 @@ func (x *pushSimulation) checkSessions(t *testing.T, service int, c *hboneClient
 				t.Errorf("service %d, open %s (want: %s): %v\nbefore %v\nnow    %v\nCONNECT %v",
 					service, kind, want, err, s.prevFeatures, s.features, x.connectConfig)
 			}
-			// Keep a session for the next push only if this one has not affected it.
+			// Keep a session for the next push only if this one has not
+			// affected it.
 			unaffected := want == outcomeContinue && fresh == sessionAdmitted && kind != kindAwaitingResponse &&
 				slices.Equal(s.prevFeatures.namesWithEffect(effectGuard, effectRewrite),
 					s.features.namesWithEffect(effectGuard, effectRewrite))
@@ -148,7 +157,8 @@ func (x *pushSimulation) checkSessions(t *testing.T, service int, c *hboneClient
 	}
 }
 
-// open opens the Service's session of the given kind.
+// openSession opens the Service's session of the given kind, stores it in
+// s.sessions and returns the admission result.
 func (s *simulatedService) openSession(kind string, c *hboneClient, service int) admissionResult {
 	opened, result := sessionOpeners[kind](c, service)
 	if s.sessions[kind] = opened; opened != nil {

@@ -13,7 +13,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// A session is a TCP session or an in-flight request that echoes lines.
+// An echoSession is a TCP session or an in-flight request that echoes lines.
 type echoSession struct {
 	w     io.Writer
 	r     *bufio.Reader
@@ -24,7 +24,8 @@ type echoSession struct {
 	admittedBy     featureList
 }
 
-// An admission is a waypoint's reaction to a new session.
+// An admissionResult describes whether a waypoint accepted a new session, and
+// if not, how it ended the session.
 type admissionResult string
 
 const (
@@ -35,8 +36,9 @@ const (
 
 const kindAwaitingResponse = "POST awaiting its response"
 
-// sessions holds the functions that open each kind of session to a Service. The
-// session is nil unless it is admitted.
+// sessionOpeners holds, for each kind of session, a function that opens such a
+// session to a Service. The function returns a nil session unless the waypoint
+// admits it.
 var sessionOpeners = map[string]func(c *hboneClient, service int) (*echoSession, admissionResult){
 	"TCP": func(c *hboneClient, service int) (*echoSession, admissionResult) {
 		conn, err := c.openTunnel(serviceVIP(service) + ":9000")
@@ -47,7 +49,7 @@ var sessionOpeners = map[string]func(c *hboneClient, service int) (*echoSession,
 	},
 	"WebSocket to /":  http1SessionOpener("GET /", webSocketHeaders, http.StatusSwitchingProtocols),
 	"WebSocket to /a": http1SessionOpener("GET /a", webSocketHeaders, http.StatusSwitchingProtocols),
-	// The upstream's "100 Continue" shows that it has the request.
+	// The upstream's "100 Continue" shows that it has received the request.
 	kindAwaitingResponse: http1SessionOpener("POST /b/x",
 		"X-Await: yes\r\nExpect: 100-continue\r\nContent-Length: 5\r\n", http.StatusContinue),
 	"stream to /":    http2StreamOpener("/"),
@@ -81,7 +83,8 @@ func http1SessionOpener(request, headers string, want int) func(*hboneClient, in
 	}
 }
 
-// openStream opens a bidirectional HTTP/2 stream, as a gRPC client does.
+// http2StreamOpener returns a function that opens a bidirectional HTTP/2 stream
+// to path, as a gRPC client does.
 func http2StreamOpener(path string) func(*hboneClient, int) (*echoSession, admissionResult) {
 	return func(c *hboneClient, service int) (*echoSession, admissionResult) {
 		body, w := io.Pipe()
@@ -91,7 +94,7 @@ func http2StreamOpener(path string) func(*hboneClient, int) (*echoSession, admis
 		req.Header = http.Header{"X-Echo": {"yes"}, "X-Id": {rand.Text()}}
 		h := c.http2Client(serviceVIP(service) + ":5000")
 		h.Timeout = 0
-		resp, err := h.Do(req) //nolint:bodyclose // Ending the session closes it.
+		resp, err := h.Do(req) //nolint:bodyclose // Ending the session closes the response body.
 		if err != nil {
 			cancel()
 			h.CloseIdleConnections()
@@ -107,7 +110,8 @@ func http2StreamOpener(path string) func(*hboneClient, int) (*echoSession, admis
 	}
 }
 
-// admissionOf classifies a response that did not come from the upstream.
+// classifyLocalReply returns the admission result for a response that the
+// waypoint generated itself.
 func classifyLocalReply(resp *http.Response) admissionResult {
 	if body, _ := io.ReadAll(resp.Body); string(body) == "RBAC: access denied" {
 		return sessionDenied
@@ -115,7 +119,8 @@ func classifyLocalReply(resp *http.Response) admissionResult {
 	return sessionRejected
 }
 
-// checked returns s if it works.
+// admitIfEchoes returns s and sessionAdmitted if s echoes a line. Otherwise it
+// closes s and returns sessionDenied.
 func (s *echoSession) admitIfEchoes() (*echoSession, admissionResult) {
 	if s.echo() != nil {
 		s.closeIfOpen()
@@ -124,15 +129,15 @@ func (s *echoSession) admitIfEchoes() (*echoSession, admissionResult) {
 	return s, sessionAdmitted
 }
 
-// end closes s, which may be nil.
+// closeIfOpen closes s, which may be nil.
 func (s *echoSession) closeIfOpen() {
 	if s != nil {
 		s.close()
 	}
 }
 
-// echo sends a line and reads it back. It completes a request that is awaiting
-// its response.
+// echo sends a line and reads it back. If s is a request that is awaiting its
+// response, echo completes the request.
 func (s *echoSession) echo() error {
 	defer time.AfterFunc(10*time.Second, s.close).Stop()
 	if _, err := io.WriteString(s.w, "ping\n"); err != nil {
@@ -154,7 +159,8 @@ func (s *echoSession) echo() error {
 	return err
 }
 
-// wantReset waits until the waypoint resets s without sending another byte.
+// wantReset waits for the waypoint to reset s. It returns an error if s
+// receives more data or is still open after 10 seconds.
 func (s *echoSession) wantReset() error {
 	late := time.AfterFunc(10*time.Second, s.close)
 	_, err := s.r.ReadByte()

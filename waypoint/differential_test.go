@@ -28,25 +28,34 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
-// Each seed pushes so often to so many services: that many pairs of an old and a new configuration.
+// Each seed sends pushesPerSeed pushes to servicesPerSeed services. Their
+// product is the number of pairs of an old and a new configuration that the
+// seed tests.
 const (
 	pushesPerSeed   = 5
 	servicesPerSeed = 20
 )
 
-// TestPairsOfConfigurations pushes one random configuration after the other to services whose clients keep their connections, and asks what a waypoint
-// gives that starts with the new one. Each answer has to be the same. So nobody gets through whom the fresh one refuses, and a part that is not
-// honoured and decides nothing changes no answer: of such pushes that is asked besides.
+// TestPushMatchesFreshProxy pushes a sequence of random configurations to
+// services whose clients keep their connections open. After each push, every
+// response must equal the response of a fresh waypoint that starts with the new
+// configuration. No request can therefore succeed that the fresh waypoint would
+// deny. If a push changes only ignored features, the responses must also equal
+// those before the push.
 //
-// A route that no Envoy would take is compared with a fresh waypoint that does not have it: the service gives the same, or refuses with 500.
+// A configuration with a route that Envoy would reject is compared with a fresh
+// waypoint that lacks the route. The service must return the same response or
+// fail closed with status 500.
 //
 // TCP sessions, WebSockets, streams and POST requests are in flight during each
 // push. Each filter must see them once, and they must continue or be reset as
-// [pairs.fateOf] says. Odd seeds have a very short drain time. Even seeds have one
-// that never ends, so nothing that both configurations allow may fail.
+// [pushSimulation.expectedOutcome] specifies. Odd seeds have a very short drain
+// time. Even seeds have a drain time that outlasts the test, so traffic that
+// both configurations allow must not fail.
 //
-// GOWAYPOINT_PAIRS=10000 is the long run, and GOWAYPOINT_PAIRS_FROM=1000 takes other seeds than those from 0 on. A seed that failed is run alone by its
-// name: -run TestPairsOfConfigurations/seed=7.
+// Set GOWAYPOINT_PAIRS=10000 for a long run, and GOWAYPOINT_PAIRS_FROM=1000 to
+// start at a seed other than 0. To rerun a failed seed, use -run
+// TestPushMatchesFreshProxy/seed=7.
 func TestPushMatchesFreshProxy(t *testing.T) {
 	n, err := strconv.Atoi(cmp.Or(os.Getenv("GOWAYPOINT_PAIRS"), "200"))
 	testutil.NoError(t, err)
@@ -67,30 +76,35 @@ func TestPushMatchesFreshProxy(t *testing.T) {
 		kinds = append(kinds, kind+" "+string(outcomeContinue), kind+" "+string(outcomeReset))
 	}
 	for _, kind := range kinds {
-		if total[kind] == 0 && total["pairs"] >= 200 { // else one seed is run alone
+		// Skip this check if only one seed was run.
+		if total[kind] == 0 && total["pairs"] >= 200 {
 			t.Errorf("no pair was of the kind %q", kind)
 		}
 	}
 }
 
-// pairs is the history of one waypoint.
+// A pushSimulation holds the state of one waypoint that receives a sequence of
+// random configurations.
 type pushSimulation struct {
 	t              *testing.T
 	rng            *rand.Rand
 	caseCounts     map[string]int
 	services       []*simulatedService
-	shortDrainTime bool // whether the drain time is short
+	shortDrainTime bool
 	calls          *callCounts
-	// connect is the configuration of the CONNECTs that all come with, connected the one before.
+	// connectConfig is the current configuration of the connect_terminate
+	// listener, which all tunnels pass through. prevConnectConfig is its
+	// configuration before the last push.
 	connectConfig, prevConnectConfig featureList
 }
 
-// pairService is a service with an HTTP and a TCP port, and its clients.
+// A simulatedService is a service with an HTTP port and a TCP port, together
+// with its clients.
 type simulatedService struct {
 	features, prevFeatures featureList
-	httpClients            map[string]*http.Client // by protocol; they keep their connections
-	lastResponses          map[string]string       // the last ones, by question
-	sessions               map[string]*echoSession // by kind; nil: it is refused
+	httpClients            map[string]*http.Client // by protocol; connections are reused
+	lastResponses          map[string]string       // by probe request
+	sessions               map[string]*echoSession // by kind; nil if not admitted
 }
 
 func (x *pushSimulation) run() {
@@ -134,7 +148,9 @@ func (x *pushSimulation) run() {
 	}
 }
 
-// compare asks the clients that were there before the push, and new ones of a waypoint that starts with the new configuration.
+// compareWithFreshProxy starts a second waypoint with the new configuration. It
+// verifies that the clients that connected before the push get the same results
+// as new clients of that waypoint.
 func (x *pushSimulation) compareWithFreshProxy(t *testing.T, long map[string]*hboneClient) {
 	fresh := (&pushSimulation{t: t}).newEchoMesh()
 	x.pushConfig(fresh, true)
@@ -171,7 +187,8 @@ func (x *pushSimulation) compareWithFreshProxy(t *testing.T, long map[string]*hb
 	}
 }
 
-// push sends the configuration, and waits until it is in force if the waypoint runs.
+// pushConfig sends the current configuration to m. If the waypoint is running,
+// pushConfig waits until the configuration is active.
 func (x *pushSimulation) pushConfig(m *testMesh, skipInvalid bool) {
 	x.t.Helper()
 	put := func(name string, l *listenerv3.Listener) {
@@ -191,13 +208,16 @@ func (x *pushSimulation) pushConfig(m *testMesh, skipInvalid bool) {
 	put("main_internal", x.buildMainListener(m, skipInvalid))
 }
 
-// questions are requests that some of the parts treat in a way of their own.
+// probeRequests are the requests sent after each push. Each is treated
+// specially by some features.
 var probeRequests = []struct{ method, path, who string }{
 	{"GET", "/", ""}, {"POST", "/", ""}, {"GET", "/a", ""}, {"GET", "/b/x", ""}, {"GET", "/odd", ""},
 	{"GET", "//a", ""}, {"GET", "/", "one"},
 }
 
-// ask returns an answer to each question in each protocol: status, and what the application saw.
+// sendProbes sends each of probeRequests with each protocol. It returns the
+// results by request. A result holds the status and the body, which shows the
+// request as the application received it.
 func (s *simulatedService) sendProbes(t *testing.T) map[string]string {
 	t.Helper()
 	out := map[string]string{}
@@ -222,7 +242,8 @@ func (s *simulatedService) sendProbes(t *testing.T) map[string]string {
 	return out
 }
 
-// listener is one of the samples.
+// sampleListener returns an unmodified copy of the named listener from the
+// sample configuration.
 func (m *testMesh) sampleListener(name string) *listenerv3.Listener {
 	m.t.Helper()
 	samples := newFakeADS(m.t)
@@ -232,7 +253,8 @@ func (m *testMesh) sampleListener(name string) *listenerv3.Listener {
 	return &l
 }
 
-// mesh is a control plane with the samples' clusters, whose endpoints echo.
+// newEchoMesh returns a test mesh with the sample clusters, whose endpoints
+// echo requests and data.
 func (x *pushSimulation) newEchoMesh() *testMesh {
 	m := newSampleMesh(x.t)
 	m.logger, m.disableFailureLog = slog.New(slog.DiscardHandler), true
@@ -245,7 +267,8 @@ func (x *pushSimulation) newEchoMesh() *testMesh {
 				return
 			}
 			_, _ = io.WriteString(c,
-				"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n") // the client sees what fails
+				// An error shows at the client.
+				"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
 			_, _ = io.Copy(c, rw)
 			_ = c.Close()
 		case r.Header.Get("X-Await") != "":
@@ -253,7 +276,7 @@ func (x *pushSimulation) newEchoMesh() *testMesh {
 			_, _ = w.Write(body)
 		case r.Header.Get("X-Echo") != "":
 			out := http.NewResponseController(w)
-			_ = out.EnableFullDuplex() // HTTP/2 has it anyway
+			_ = out.EnableFullDuplex() // HTTP/2 is always full duplex
 			_ = out.Flush()
 			for lines := bufio.NewReader(r.Body); ; {
 				line, err := lines.ReadString('\n')
@@ -275,7 +298,9 @@ func (x *pushSimulation) newEchoMesh() *testMesh {
 
 func serviceVIP(service int) string { return fmt.Sprint("10.97.0.", service+1) }
 
-// listener is main_internal for all services. Without mistakes, what no Envoy would take is left out.
+// buildMainListener returns the main_internal listener with filter chains for
+// all services. If skipInvalid is true, it omits the features that Envoy would
+// reject.
 func (x *pushSimulation) buildMainListener(m *testMesh, skipInvalid bool) *listenerv3.Listener {
 	l := m.sampleListener("main_internal")
 	var web, tcp *listenerv3.FilterChain
@@ -310,7 +335,8 @@ func (x *pushSimulation) buildMainListener(m *testMesh, skipInvalid bool) *liste
 	return l
 }
 
-// next returns what is pushed after a configuration: often nearly the same.
+// mutateFeatures returns a random configuration to push after s. The result
+// often differs only slightly from s.
 func (x *pushSimulation) mutateFeatures(s featureList) featureList {
 	s = slices.Clone(s)
 	at := x.rng.IntN(len(s) + 1)
@@ -347,7 +373,8 @@ func (x *pushSimulation) randomFeatures() (s featureList) {
 	return s
 }
 
-// connects returns a configuration of the port that all come in at.
+// randomConnectFeatures returns a random configuration for the
+// connect_terminate listener.
 func (x *pushSimulation) randomConnectFeatures() (s featureList) {
 	for i := range connectFeatures {
 		if p := &connectFeatures[i]; p.kind != featureUnsupported && x.rng.IntN(3) == 0 || x.rng.IntN(20) == 0 {
@@ -367,7 +394,8 @@ func (x *pushSimulation) randomFeature(kind featureKind) *configFeature {
 	return all[x.rng.IntN(len(all))]
 }
 
-// http is a chain for HTTP with the parts in it.
+// buildHTTPChain returns a copy of the HTTP filter chain template with the
+// features of s added.
 func (s featureList) buildHTTPChain(
 	t *testing.T, template *listenerv3.FilterChain, skipInvalid bool,
 ) *listenerv3.FilterChain {
@@ -393,7 +421,8 @@ func (s featureList) buildHTTPChain(
 	return s.prependNetworkFilters(c)
 }
 
-// tcp is the chain of the TCP port.
+// buildTCPChain returns a copy of the TCP filter chain template with the
+// network filters of s added.
 func (s featureList) buildTCPChain(t *testing.T, template *listenerv3.FilterChain) *listenerv3.FilterChain {
 	t.Helper()
 	c := proto.CloneOf(template)
@@ -403,7 +432,8 @@ func (s featureList) buildTCPChain(t *testing.T, template *listenerv3.FilterChai
 	return s.prependNetworkFilters(c)
 }
 
-// withNetwork puts the network filters in front of a chain.
+// prependNetworkFilters inserts the network filters of s at the start of c, and
+// returns c.
 func (s featureList) prependNetworkFilters(c *listenerv3.FilterChain) *listenerv3.FilterChain {
 	for _, p := range s {
 		if p.newNetworkFilter != nil {

@@ -1,28 +1,42 @@
-// Package waypoint is the proxy: it puts the parts together and runs them. [New] makes a [Server] of a [Config]; Run serves until its context ends
-// and the drain is over. server.go is the page that shows all parts.
+// Package waypoint assembles the proxy from its subpackages and runs it. [New]
+// creates a [Server] from a [Config]. [Server.Run] serves traffic until its
+// context is canceled and the drain has finished. Start reading at server.go,
+// which shows all components.
 //
-// # How a request comes in, and where it goes
+// # Request path
 //
-// A client's ztunnel opens an HBONE connection, and in it a CONNECT for each connection that the client makes. Package tunnel has the ports, these connections, and
-// what is inside of each CONNECT: requests, which package exchange serves, or a TCP session, which package tcpproxy serves. The route of a request, or the chain of a
-// session, names a cluster. Package cluster has its endpoints and the connections to them.
+// A client's ztunnel opens an HBONE connection to the waypoint and sends one
+// CONNECT request for each connection that the client makes. Package tunnel
+// manages the ports, the HBONE connections and the tunnels. A tunnel carries
+// either HTTP requests, which package exchange serves, or a TCP session, which
+// package tcpproxy serves. The route of a request, or the filter chain of a
+// session, selects a cluster. Package cluster manages the endpoints of each
+// cluster and the connections to them.
 //
-// # How configuration takes force
+// # Configuration updates
 //
-// Package push checks what istiod sends and compiles it, with package config and what compiler.go gives that of this server. The result is a program.Program, and the one in
-// force is an atomic pointer. A tunnel looks it up when it opens and whenever it may have changed: for each request (HTTP), and when a new one takes force (TCP). What has to
-// outlive a Program is in package cluster, by name.
+// Package push validates the resources that istiod sends and compiles them with
+// package config, using the options in compiler.go. The result is a
+// [compiled.Config]. The active configuration is stored in an atomic pointer. A
+// tunnel loads the pointer when it opens and whenever the configuration may
+// have changed: for each request (HTTP), or when a new configuration becomes
+// active (TCP). State that must outlive a configuration is kept in package
+// cluster, keyed by name.
 //
-// # What all of it needs
+// # Supporting files
 //
-//	workloads.go  who is at the other end, by istiod's list of workloads; package identity has the certificates
-//	telemetry.go  metrics, access logs, spans and the log of failures; metrics.go has those of the process itself
-//	ready.go      when the pod may be sent traffic
-//	drain.go      from SIGTERM to the exit
-//	adminview.go  what the admin port shows; package problems has what is wrong with the waypoint itself
-//	dryrun.go     compiles a configuration without serving anybody
+//	workloads.go  peer metadata from istiod's workload discovery
+//	telemetry.go  metrics, access logs, spans and the failure log
+//	metrics.go    the proxy's own waypoint_* metrics
+//	ready.go      the readiness check
+//	drain.go      graceful shutdown, from SIGTERM to exit
+//	adminview.go  accessors for the admin server
+//	dryrun.go     compiling a configuration without serving traffic
 //
-// Packages memory and descriptors decide who has to give way when there is too little of them.
+// Package identity manages certificates, and package problems tracks the
+// problems of the waypoint itself. Packages memory and descriptors shed load
+// when memory or file descriptors run short.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// This package and its subpackages may change with any release; see
+// docs/reference/compatibility.md.
 package waypoint

@@ -7,21 +7,30 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
 )
 
-// defaultGrace is ProxyConfig.terminationDrainDuration's default.
+// defaultGracePeriod is the default of ProxyConfig.terminationDrainDuration.
 const defaultGracePeriod = 5 * time.Second
 
 func (s *Server) gracePeriod() time.Duration {
 	return cmp.Or(s.cfg.Drain.GracePeriod, defaultGracePeriod)
 }
 
-// drain is what happens between SIGTERM and exit: not ready at once; GOAWAY at once on every HBONE connection, so
-// that clients' pools move on; answers to HTTP/1.1 say Connection: close, and HTTP/2 inside a tunnel gets GOAWAY with its next request. New
-// connections are served until the grace period ends, since clients that have not seen the endpoint go keep coming. Then, either the
-// end whatever is in flight, or waiting until no stream is left. Streams are counted, not listeners.
+// drain performs the graceful shutdown between SIGTERM and exit.
+//
+// The server immediately reports not ready and sends GOAWAY on every HBONE
+// connection, so that client pools move to other replicas. HTTP/1.1 responses
+// carry "Connection: close". An HTTP/2 connection inside a tunnel gets GOAWAY
+// with its next request. New connections are still served until the grace
+// period ends, because some clients have not yet seen the removal of the
+// endpoint.
+//
+// By default, drain returns after the grace period even if requests are in
+// flight. With [DrainOptions.ExitOnZeroStreams], it waits until no streams are
+// open. It counts streams, not listeners.
 func (s *Server) drain() {
 	grace := s.gracePeriod()
 	s.log.Info("Agent draining Proxy for termination", "streams", s.tunnels.ActiveStreams())
-	if s.drained.Load() { // POST /drain came before: the later SIGTERM ends at once
+	// After POST /drain, SIGTERM ends the process immediately.
+	if s.drained.Load() {
 		s.log.Info("Agent has successfully terminated")
 		return
 	}
@@ -29,7 +38,8 @@ func (s *Server) drain() {
 	if !s.cfg.Drain.ExitOnZeroStreams {
 		s.log.Info("Graceful termination period is " + grace.String() + ", starting...")
 		s.tunnels.Drain(hbone.DrainOptions{Grace: grace, NewConnGrace: grace})
-		// Even with nothing left to wait for, stay the whole time, as pilot-agent does, because endpoints are withdrawn with a delay.
+		// Wait for the whole period even if no streams are open, as pilot-agent
+		// does, because endpoints are removed with a delay.
 		time.Sleep(grace)
 	} else {
 		s.tunnels.Drain(hbone.DrainOptions{NewConnGrace: s.cfg.Drain.MinDuration})
@@ -42,11 +52,14 @@ func (s *Server) drain() {
 	s.log.Info("Agent has successfully terminated")
 }
 
-// stopWelcoming makes the server unready and answers say that the connection ends.
+// markDraining makes the readiness check fail and makes responses announce that
+// the connection will close.
 func (s *Server) markDraining() { s.httpEnv.Draining.Store(true) }
 
-// StartDrain begins to drain while the process goes on (POST /drain_listeners, POST /drain). skipExit: a SIGTERM that comes
-// later ends the process at once, because the drain has been had.
+// StartDrain starts draining connections while the process keeps running. It
+// implements POST /drain_listeners and POST /drain. If skipExit is true, a
+// later SIGTERM ends the process immediately, because the server has already
+// drained.
 func (s *Server) StartDrain(skipExit bool) {
 	s.markDraining()
 	if skipExit {

@@ -13,8 +13,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 )
 
-// SIGTERM: not ready and GOAWAY at once; what is in flight finishes; new tunnels on the old connection are not taken; then the
-// server ends by itself.
+// TestDrain verifies the shutdown sequence after SIGTERM. The server
+// immediately becomes unready and sends GOAWAY. In-flight requests complete,
+// the old connection accepts no new tunnels, and Run then returns.
 func TestDrain(t *testing.T) {
 	t.Parallel()
 	const grace = 6 * time.Second
@@ -70,7 +71,8 @@ func TestDrain(t *testing.T) {
 	if _, err := cl.conn.Open(); !errors.Is(err, h2.ErrGoAway) {
 		t.Errorf("a new tunnel: %v", err)
 	}
-	// Clients that have not heard of it yet are still served, on a new connection.
+	// Clients that have not yet seen the endpoint's removal are still served on
+	// a new connection.
 	if s, b := doRequest(t, m.newClient("late").http1Client(httpVIP), "GET", "http://helloworld:5000/hello",
 		""); s != 200 || b != "done" {
 		t.Errorf("a late client: %d %q", s, b)
@@ -90,7 +92,9 @@ func TestDrain(t *testing.T) {
 	}
 }
 
-// The port opens when there is a certificate to serve with. Who connects before gets no alert, and is refused at once.
+// TestPortOpensAfterCertificateArrives verifies that the port opens only when
+// the workload certificate is available. A client that connects earlier gets
+// "connection refused" immediately instead of a TLS alert.
 func TestPortOpensAfterCertificateArrives(t *testing.T) {
 	t.Parallel()
 	m := newSampleMesh(t, withoutPolicy)
@@ -113,7 +117,9 @@ func TestPortOpensAfterCertificateArrives(t *testing.T) {
 	}
 }
 
-// istiod goes away: traffic goes on with the last configuration; and what changes after its return arrives.
+// TestControlPlaneOutage verifies that the proxy keeps serving with its last
+// configuration while istiod is down, and receives changes after istiod
+// returns.
 func TestControlPlaneOutage(t *testing.T) {
 	m := newSampleMesh(t)
 	m.startHelloPods()

@@ -14,13 +14,17 @@ import (
 	fileaccesslogv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/file/v3"
 )
 
-// DryRun compiles a configuration as a waypoint with that node would, and serves nobody. Secrets count as being there. The findings are those of
-// the report, part by part. Of c only Node, Compression and Extensions matter.
+// DryRun compiles res as a waypoint with the node c.Node would, without serving
+// traffic. It assumes that all secrets exist. It returns the
+// unsupported-configuration report and the report's findings for each part of
+// the configuration. Only the Node, Compressors and Extensions fields of c are
+// used.
 func DryRun(c Config, res config.Resources) (*config.Report, []config.FieldFinding, error) {
 	s, err := New(Config{
 		Node: c.Node, Logger: slog.New(slog.DiscardHandler), Compressors: c.Compressors,
 		Extensions: c.Extensions, dryRun: true,
-		XDS: xdsclient.Config{Target: "localhost:0", Plaintext: true}, // never asked: only Run does that
+		// Only Run connects to this target.
+		XDS: xdsclient.Config{Target: "localhost:0", Plaintext: true},
 	})
 	if err != nil {
 		return nil, nil, err
@@ -37,14 +41,15 @@ func DryRun(c Config, res config.Resources) (*config.Report, []config.FieldFindi
 	return report, compiler.Findings(), nil
 }
 
-// nowhere returns loggers without their files, which are those of another machine.
+// redirectToDevNull returns a copy of list in which every file logger writes to
+// [os.DevNull]. The configured paths belong to another machine.
 func redirectToDevNull(list []*accesslogv3.AccessLog) []*accesslogv3.AccessLog {
 	out := make([]*accesslogv3.AccessLog, len(list))
 	for i, l := range list {
 		out[i] = l
 		var file fileaccesslogv3.FileAccessLog
 		if l.GetTypedConfig().UnmarshalTo(&file) != nil {
-			continue // it is of another kind
+			continue // not a file logger
 		}
 		file.Path = os.DevNull
 		if a, err := anypb.New(&file); err == nil {

@@ -16,12 +16,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// An endpoint that answers with nonsense and does not read the request either holds nobody: the client sees that its answer is broken.
+// TestInvalidResponseDuringStalledUpload verifies that the client does not hang
+// if the endpoint sends an invalid response body and does not read the request
+// body. The client must see that the response is broken.
 func TestInvalidResponseDuringStalledUpload(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy)
 	m.startHBONEPod(podV1, func(c net.Conn) {
 		if _, err := http.ReadRequest(bufio.NewReaderSize(c, 100)); err == nil {
-			time.Sleep(300 * time.Millisecond) // until the upload is stuck
+			time.Sleep(300 * time.Millisecond) // let the upload stall
 			fmt.Fprint(c, "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n")
 			time.Sleep(100 * time.Millisecond)
 			fmt.Fprint(c, "nonsense\r\n")
@@ -53,7 +55,9 @@ func TestInvalidResponseDuringStalledUpload(t *testing.T) {
 	}
 }
 
-// A request lasts until its answer is complete, also when the client takes its time with the rest of a body that nobody needs any more.
+// TestEarlyResponseEndsRequestDuration verifies that the request duration
+// metric stops when the response is complete, even if the client has not
+// finished sending a body that is no longer needed.
 func TestEarlyResponseEndsRequestDuration(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy)
 	m.startHBONEPod(podV1, func(c net.Conn) {
@@ -73,7 +77,7 @@ func TestEarlyResponseEndsRequestDuration(t *testing.T) {
 	if _, err = io.Copy(io.Discard, resp.Body); err != nil || resp.StatusCode != http.StatusOK {
 		t.Fatal(resp.Status, err)
 	}
-	_ = resp.Body.Close() // read to its end
+	_ = resp.Body.Close() // already read to the end
 	const name = "istio_request_duration_milliseconds_sum{"
 	testutil.Eventually(t, "the request's metrics", func() error {
 		var b strings.Builder
@@ -91,8 +95,10 @@ func TestEarlyResponseEndsRequestDuration(t *testing.T) {
 	})
 }
 
-// An endpoint that answers at once and closes its connection over an upload that it has not read is heard, although its kernel resets the
-// connection behind the answer.
+// TestEarlyResponseSurvivesUpstreamClose verifies that the client gets the
+// response of an endpoint that responds immediately and closes the connection
+// without reading the upload. The endpoint's kernel resets the connection right
+// after the response.
 func TestEarlyResponseSurvivesUpstreamClose(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy)
 	m.startHBONEPod(podV1, func(c net.Conn) {
@@ -107,7 +113,9 @@ func TestEarlyResponseSurvivesUpstreamClose(t *testing.T) {
 		"HTTP/1.1": (*hboneClient).http1Client, "HTTP/2": (*hboneClient).http2Client,
 	} {
 		for size := 1000; size < 3<<20; size += 100_000 {
-			cl := m.newClient("sleep") // one for each, since what is left of an upload may fill its connection's output
+			// Use a new client each time, because the rest of an upload may
+			// fill the connection's output buffer.
+			cl := m.newClient("sleep")
 			status, body := doRequest(t, protocol(cl, httpVIP), http.MethodPost, "http://helloworld:5000/hello",
 				strings.Repeat("x", size))
 			if status != http.StatusRequestEntityTooLarge || body != "too much" {
@@ -119,8 +127,10 @@ func TestEarlyResponseSurvivesUpstreamClose(t *testing.T) {
 	testutil.Eventually(t, "nothing is left of it all", m.checkIdle)
 }
 
-// A client whose upload is denied gets to read why, also one that sends everything before it looks for an answer, over a connection that
-// the kernel resets when it is closed over unread bytes.
+// TestDeniedUploadReceivesResponse verifies that a client can read the error
+// response to a denied upload, even if it sends the whole body before reading.
+// The client uses a TCP connection, which the kernel resets if it is closed
+// with unread data.
 func TestDeniedUploadReceivesResponse(t *testing.T) {
 	m := newSampleMesh(t)
 	m.startHelloPods()
@@ -155,7 +165,7 @@ func TestDeniedUploadReceivesResponse(t *testing.T) {
 					return
 				}
 				_, err = io.Copy(io.Discard, resp.Body)
-				_ = resp.Body.Close() // read to its end
+				_ = resp.Body.Close() // already read to the end
 				if err != nil || resp.StatusCode/100 != 4 {
 					t.Error(resp.Status, err)
 				}

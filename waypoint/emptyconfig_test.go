@@ -14,10 +14,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// An istiod that has lost its view takes every listener away, or every cluster. Clients are served on; the log and a metric say so. What istiod gives
-// back takes force; what it still takes away after a reconnect is gone.
+// TestEmptyConfigurationIsDeferred simulates an istiod that has lost its state
+// and removes all listeners or all clusters. The proxy must keep serving and
+// report the situation in the log and a metric. Resources that istiod restores
+// are applied. If they are still missing after a reconnect, the removal takes
+// effect.
 func TestEmptyConfigurationIsDeferred(t *testing.T) {
-	t.Parallel() // it waits
+	t.Parallel() // mostly waits
 	for what, typeURL := range map[string]string{
 		"every listener": xdsclient.TypeListener, "every cluster": xdsclient.TypeCluster,
 	} {
@@ -81,7 +84,7 @@ func TestEmptyConfigurationIsDeferred(t *testing.T) {
 				if typeURL == xdsclient.TypeListener { // the port closes
 					conn, err := net.Dial("tcp", *m.hboneAddr.Load())
 					if err != nil {
-						return nil //nolint:nilerr // which is what has to happen
+						return nil //nolint:nilerr // the dial is expected to fail
 					}
 					_ = conn.Close()
 					return errNotYet

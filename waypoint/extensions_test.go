@@ -104,8 +104,9 @@ func newMiddlewareExtension(
 	})
 }
 
-// Only a change of its own configuration resets an extension. While that takes
-// time, the previous version serves and other Services are updated.
+// TestExtensionIsConfiguredOnce verifies that an extension is reconfigured only
+// when its own configuration changes. While the reconfiguration is in progress,
+// the previous version serves requests and other Services are updated.
 func TestExtensionIsConfiguredOnce(t *testing.T) {
 	var calls atomic.Int32
 	release := make(chan struct{})
@@ -156,7 +157,9 @@ type panickingCollector struct{ prometheus.Collector }
 
 func (panickingCollector) Collect(chan<- prometheus.Metric) { panic("broken collector") }
 
-// wasmFilter configures a plugin whose greeting is its name.
+// wasmFilter returns a Wasm filter configuration for the module in code. The
+// plugin gets name as its configuration, which the test plugin uses as its
+// greeting.
 func wasmFilter(name string, code *corev3.AsyncDataSource) *wasmhttpv3.Wasm {
 	return &wasmhttpv3.Wasm{Config: &wasmv3.PluginConfig{
 		Name: name, Configuration: mustPackAny(wrapperspb.String(name)),
@@ -170,8 +173,9 @@ func moduleFile(name string) *corev3.AsyncDataSource {
 	}}}
 }
 
-// stalledModules serves the test plugin. A download from /stalled signals
-// requested, and then waits until release is closed.
+// startModuleServer starts an HTTP server that serves the test plugin. A
+// download of /stalled sends on requested and then blocks until release is
+// closed.
 func startModuleServer(t *testing.T) (url string, requested, release chan struct{}) {
 	t.Helper()
 	module, err := os.ReadFile("filters/wasm/testdata/plugin.wasm")
@@ -191,8 +195,9 @@ func startModuleServer(t *testing.T) (url string, requested, release chan struct
 	return server.URL, requested, release
 }
 
-// Two ports have plugins with the same filter name. While one of them loads its
-// next module, it runs its own previous plugin and not the other port's.
+// TestPluginOfAnotherServiceNeverRuns configures two ports with plugins that
+// have the same filter name. It verifies that a port that is loading its next
+// module runs its own previous plugin and not the other port's.
 func TestPluginOfAnotherServiceNeverRuns(t *testing.T) {
 	url, requested, _ := startModuleServer(t)
 	setPlugin := func(chain, name, path string) func(*listenerv3.Listener) {
@@ -237,7 +242,9 @@ func TestPluginOfAnotherServiceNeverRuns(t *testing.T) {
 	}
 }
 
-// The download outlasts the waits for all other resources.
+// TestNotReadyWhileAModuleLoads verifies that the pod becomes ready only after
+// its Wasm module has loaded, even if the download outlasts the timeouts for
+// all other resources.
 func TestNotReadyWhileAModuleLoads(t *testing.T) {
 	t.Parallel()
 	url, requested, release := startModuleServer(t)
@@ -256,7 +263,9 @@ func TestNotReadyWhileAModuleLoads(t *testing.T) {
 	}
 }
 
-// The plugin traps unless it gets the xds properties and can dispatch its call.
+// TestPluginPropertiesAndCallWithEmptyAuthority runs a plugin that traps unless
+// it can read the xds properties and dispatch an HTTP call with an empty
+// authority.
 func TestPluginPropertiesAndCallWithEmptyAuthority(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy)
 	m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
@@ -280,8 +289,9 @@ func TestPluginPropertiesAndCallWithEmptyAuthority(t *testing.T) {
 	})
 }
 
-// With allow_on_headers_stop_iteration, a request that the plugin denies for its
-// body never reaches the upstream.
+// TestPluginHoldsHeadersUntilBody verifies that, with
+// allow_on_headers_stop_iteration, a request that the plugin denies because of
+// its body never reaches the upstream.
 func TestPluginHoldsHeadersUntilBody(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy)
 	var arrived atomic.Int32

@@ -25,8 +25,8 @@ import (
 	procv3 "github.com/envoyproxy/go-control-plane/envoy/service/ext_proc/v3"
 )
 
-// A scriptedProcessor answers each message with the next of its responses, which
-// are in JSON. After the last one it stops reading.
+// A scriptedProcessor is an ext_proc service that replies to each message with
+// the next element of responses. After the last response, it stops reading.
 type scriptedProcessor struct {
 	procv3.UnimplementedExternalProcessorServer
 	responses []*procv3.ProcessingResponse
@@ -52,8 +52,9 @@ func (m *testMesh) prependFilter(name string, config proto.Message) {
 	}))
 }
 
-// addProcessor starts a scriptedProcessor, and adds an ext_proc filter for it
-// with the given fields in JSON.
+// addProcessor starts a scriptedProcessor with the given responses and adds an
+// ext_proc filter that calls it. fields holds additional filter settings. Both
+// fields and responses are in JSON.
 func (m *testMesh) addProcessor(fields string, responses ...string) {
 	var p scriptedProcessor
 	for _, r := range responses {
@@ -61,7 +62,8 @@ func (m *testMesh) addProcessor(fields string, responses ...string) {
 	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	testutil.NoError(m.t, err)
-	// A fixed window makes the proxy's writes block when the processor stops reading.
+	// A fixed window makes the proxy's writes block when the processor stops
+	// reading.
 	server := grpc.NewServer(grpc.StaticStreamWindowSize(64 << 10))
 	procv3.RegisterExternalProcessorServer(server, p)
 	go func() { _ = server.Serve(l) }()
@@ -69,13 +71,14 @@ func (m *testMesh) addProcessor(fields string, responses ...string) {
 	m.mapAddress("10.244.0.78:9000", l.Addr().String())
 	m.ads.set("processor", &clusterv3.Cluster{
 		Name: "processor", LoadAssignment: newLoadAssignment("processor", "10.244.0.78", 9000),
-		Http2ProtocolOptions: &corev3.Http2ProtocolOptions{}, //nolint:staticcheck // This is the short form.
+		Http2ProtocolOptions: &corev3.Http2ProtocolOptions{}, //nolint:staticcheck // The deprecated form is shorter.
 	})
 	m.prependFilter("ext_proc", filtertest.ParseJSON(m.t, &extprocv3.ExternalProcessor{},
 		`{"grpc_service": {"envoy_grpc": {"cluster_name": "processor"}}, `+fields+`}`))
 }
 
-// noGoroutinesIn returns an error if a goroutine's stack has one of the substrings.
+// checkNoGoroutinesIn returns an error if the stack of any goroutine contains
+// one of the substrings.
 func checkNoGoroutinesIn(substrings ...string) error {
 	var stacks strings.Builder
 	_ = pprof.Lookup("goroutine").WriteTo(&stacks, 1)
@@ -89,7 +92,8 @@ func checkNoGoroutinesIn(substrings ...string) error {
 	return nil
 }
 
-// countBody responds with the size of the request body.
+// respondWithBodySize reads the request body and responds with its size in
+// bytes.
 func respondWithBodySize(w http.ResponseWriter, r *http.Request) {
 	if n, err := io.Copy(io.Discard, r.Body); err == nil {
 		fmt.Fprint(w, n)

@@ -17,8 +17,10 @@ import (
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 )
 
-// Why a request failed is said by the proxy's own log, by access logs that ask for it, and by a metric, in the same words. A request that
-// succeeds, or that policy denies, has no such reason. The lines can be turned off; the rest stays.
+// TestFailureReasonIsReported verifies that the proxy's own log, access logs
+// and a metric report the cause of a failed request consistently. A request
+// that succeeds or that a policy denies has no failure reason. Disabling the
+// failure log does not affect the other outputs.
 func TestFailureReasonIsReported(t *testing.T) {
 	for _, quiet := range []bool{false, true} {
 		t.Run(fmt.Sprint("quiet=", quiet), func(t *testing.T) {

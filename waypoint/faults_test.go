@@ -33,7 +33,8 @@ const (
 	httpCluster = httpChain
 )
 
-// editHTTP returns an edit of httpChain's HTTP manager.
+// editHTTP returns a listener edit that applies edit to the HTTP connection
+// manager of httpChain.
 func editHTTP(edit func(*hcmv3.HttpConnectionManager)) func(*listenerv3.Listener) {
 	return func(l *listenerv3.Listener) {
 		for _, c := range l.GetFilterChains() {
@@ -82,7 +83,8 @@ func (m *testMesh) waitForNewConfig(t *testing.T, before uint64) {
 	})
 }
 
-// What is wrong in one resource is said by name and field, and the other services go on working.
+// TestBadConfiguration verifies that an error in one resource is reported with
+// the resource's name and field, and that the other services keep working.
 func TestBadConfiguration(t *testing.T) {
 	healthy := func(t *testing.T, m *testMesh) {
 		t.Helper()
@@ -152,13 +154,16 @@ func TestBadConfiguration(t *testing.T) {
 		m.ads.setRaw(httpCluster, xdsclient.TypeCluster, whole[:len(whole)-3])
 		m.waitForNACK(t, httpCluster)
 		healthy(t, m)
-		if s, _ := get(t, m); s != 502 { // the cluster is as it was: its pod answers, though not in HTTP
+		// The previous cluster is still active. Its pod responds, but not with
+		// HTTP.
+		if s, _ := get(t, m); s != 502 {
 			t.Errorf("%d", s)
 		}
 	})
 }
 
-// Malformed requests get an error, and the backend hears nothing of them.
+// TestMalformedRequests verifies that malformed requests get an error response
+// and never reach the backend.
 func TestMalformedRequests(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy)
 	var reached atomic.Int64
@@ -209,7 +214,8 @@ func TestMalformedRequests(t *testing.T) {
 	}
 }
 
-// A body that breaks the rules in its middle is the client's fault, although the request is on its way by then.
+// TestMalformedBody verifies that a framing error in the middle of a request
+// body gets status 400, even though the request has already been forwarded.
 func TestMalformedBody(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy)
 	m.startHBONEPod(podV1,
@@ -220,7 +226,7 @@ func TestMalformedBody(t *testing.T) {
 	testutil.NoError(t, err)
 	_, err = io.WriteString(conn, "POST /hello HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n")
 	testutil.NoError(t, err)
-	time.Sleep(50 * time.Millisecond) // on its way
+	time.Sleep(50 * time.Millisecond) // let the proxy forward the request
 	_, err = io.WriteString(conn, "zz\r\n")
 	testutil.NoError(t, err)
 	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
@@ -231,7 +237,9 @@ func TestMalformedBody(t *testing.T) {
 	}
 }
 
-// A client whose connection ends within its request has gone: nobody answers it, and the endpoint is not to blame.
+// TestTruncatedRequestBody verifies that a client that closes its connection in
+// the middle of a request is treated as disconnected. It gets no response, and
+// the endpoint is not blamed.
 func TestTruncatedRequestBody(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy)
 	m.startHBONEPod(podV1,
@@ -242,17 +250,19 @@ func TestTruncatedRequestBody(t *testing.T) {
 	testutil.NoError(t, err)
 	_, err = io.WriteString(conn, "POST /hello HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n")
 	testutil.NoError(t, err)
-	time.Sleep(50 * time.Millisecond) // on its way
+	time.Sleep(50 * time.Millisecond) // let the proxy forward the request
 	testutil.NoError(t, conn.(interface{ CloseWrite() error }).CloseWrite())
 	if b, _ := io.ReadAll(conn); len(b) > 0 {
 		t.Errorf("it gets %q", b)
 	}
 }
 
-// A backend that breaks off before its answer is tried again elsewhere when nothing was sent, and else answered for.
+// TestBackendFaults verifies the handling of a backend that fails before it
+// responds. The proxy retries the request if nothing was sent, and otherwise
+// sends a local reply.
 func TestBackendFaults(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy)
-	m.setEndpoints(httpCluster, podV1+":5000") // nobody listens there
+	m.setEndpoints(httpCluster, podV1+":5000") // no pod listens there yet
 	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	c := m.newClient("sleep").http1Client(httpVIP)
 	if s, body := doRequest(t, c, "GET", "http://helloworld:5000/hello", ""); s != 503 ||
@@ -265,7 +275,7 @@ func TestBackendFaults(t *testing.T) {
 	var broken atomic.Int64
 	m.startHBONEPod(podV1, func(c net.Conn) {
 		if r, err := http.ReadRequest(bufio.NewReader(c)); err == nil {
-			_, _ = io.Copy(io.Discard, r.Body) // or closing would reset the connection
+			_, _ = io.Copy(io.Discard, r.Body) // otherwise Close resets the connection
 			broken.Add(1)
 			_ = c.Close()
 		}
@@ -278,7 +288,7 @@ func TestBackendFaults(t *testing.T) {
 		t.Errorf("a request that may have been acted on was sent %d times", n)
 	}
 
-	// One of two endpoints is dead: nobody notices.
+	// If one of two endpoints is down, clients see no errors.
 	m.startHBONEPod(podV2, httpApp(helloHandler("v2")))
 	m.setEndpoints(httpCluster, "10.244.0.99:5000", podV2+":5000")
 	testutil.Eventually(t, "both endpoints are known", func() error {
@@ -294,7 +304,8 @@ func TestBackendFaults(t *testing.T) {
 	}
 }
 
-// An answer that breaks off in its middle must not look complete.
+// TestTruncatedResponse verifies that a response that the upstream cuts short
+// does not look complete to the client.
 func TestTruncatedResponse(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy)
 	m.startHBONEPod(podV1, func(c net.Conn) {
@@ -307,7 +318,7 @@ func TestTruncatedResponse(t *testing.T) {
 	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	resp, err := m.newClient("sleep").http1Client(httpVIP).Get("http://helloworld:5000/hello")
 	if err != nil {
-		return // the reset overtook the head
+		return // the reset arrived before the headers
 	}
 	defer func() { _ = resp.Body.Close() }()
 	if b, err := io.ReadAll(resp.Body); err == nil {
@@ -315,7 +326,8 @@ func TestTruncatedResponse(t *testing.T) {
 	}
 }
 
-// A route's timeout holds, and a client's header does not change it.
+// TestRouteTimeout verifies that a route's timeout is enforced and that a
+// client cannot override it with a header.
 func TestRouteTimeout(t *testing.T) {
 	m := newSampleMesh(t, func(l *listenerv3.Listener) {
 		withoutPolicy(l)
@@ -343,7 +355,8 @@ func TestRouteTimeout(t *testing.T) {
 	}
 }
 
-// A client that leaves takes its request with it.
+// TestClientResetCancelsUpstream verifies that the upstream request is canceled
+// when the client resets its tunnel.
 func TestClientResetCancelsUpstream(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy)
 	began, ended := make(chan struct{}), make(chan struct{})

@@ -15,12 +15,14 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
-// watchMessage is the size of each message that a watch server sends.
+// watchMessageSize is the size in bytes of each message that the test's gRPC
+// server streams to a client.
 const watchMessageSize = 32 << 10
 
-// A gRPC server with default settings closes connections that get too many
-// PINGs while it is not sending. That happens when it has sent a snapshot and the
-// client is still reading it slowly.
+// TestGRPCServerKeepsConnection verifies that the proxy's PINGs do not make a
+// gRPC server close the connection. With default settings, a server closes
+// connections that get too many PINGs while it is not sending. That happens
+// when it has sent a snapshot and the client is still reading it slowly.
 func TestGRPCServerKeepsConnection(t *testing.T) {
 	t.Parallel()
 	server := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, s grpc.ServerStream) error {
@@ -42,9 +44,10 @@ func TestGRPCServerKeepsConnection(t *testing.T) {
 	checkSlowWatch(t, func(c net.Conn) { conns.conns <- c })
 }
 
-// checkSlowWatch reads a long stream slowly, next to another client's idle stream,
-// from a server that is 15 ms away. For each number that it receives, the server
-// must send that many messages.
+// checkSlowWatch slowly reads a long gRPC stream while another client's stream
+// is idle, and verifies that both streams survive. The server, which serve
+// runs, has a delay of 15 ms. For each number that the server receives, it must
+// send that many messages.
 func checkSlowWatch(t *testing.T, serve func(net.Conn)) {
 	const messages, readSlowly = 300, 100
 	m := newSampleMesh(t, withoutPolicy, withoutTimeouts)
@@ -70,7 +73,8 @@ func checkSlowWatch(t *testing.T, serve func(net.Conn)) {
 	slow := watch("sleep", messages)
 	for i := range messages {
 		if i >= messages-readSlowly {
-			time.Sleep(50 * time.Millisecond) // The client's pace is the subject of this test.
+			// The client's pace is the subject of this test.
+			time.Sleep(50 * time.Millisecond)
 		}
 		if err := slow.RecvMsg(&wrapperspb.BytesValue{}); err != nil {
 			t.Fatalf("after %d of %d messages: %v", i, messages, err)
@@ -84,7 +88,8 @@ func checkSlowWatch(t *testing.T, serve func(net.Conn)) {
 	}
 }
 
-// distantConn delays everything that is written to it.
+// A delayedConn is a net.Conn that delays each write, to simulate network
+// latency.
 type delayedConn struct {
 	net.Conn
 	delay time.Duration

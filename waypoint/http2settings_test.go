@@ -15,7 +15,8 @@ import (
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 )
 
-// A client sees the connection manager's HTTP/2 options in the first frames.
+// TestHTTP2OptionsAreAdvertised verifies that the first frames sent to a client
+// carry the HTTP/2 options of the connection manager.
 func TestHTTP2OptionsAreAdvertised(t *testing.T) {
 	const streams, streamWindow, connectionWindow = 7, 70_000, 300_000
 	m := newSampleMesh(t, withoutPolicy, editHTTP(func(h *hcmv3.HttpConnectionManager) {

@@ -26,7 +26,8 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
-// editCluster changes the HTTP/1.1 protocol options of a cluster.
+// editClusterHTTP1Options applies edit to the HTTP/1.1 protocol options of the
+// named cluster.
 func (m *testMesh) editClusterHTTP1Options(
 	name string, edit func(*upstreamv3.HttpProtocolOptions, *corev3.Http1ProtocolOptions),
 ) {
@@ -57,7 +58,9 @@ func (m *testMesh) editClusterHTTP1Options(
 	m.ads.set(name, &c)
 }
 
-// rawPod answers each request with the same bytes, and gives the first ten heads that it gets.
+// startRawPod starts a pod that replies to each request with the literal bytes
+// of response. The returned channel receives the first ten request header
+// blocks.
 func (m *testMesh) startRawPod(response string) <-chan string {
 	heads := make(chan string, 10)
 	m.startHBONEPod(podV1, func(c net.Conn) {
@@ -81,7 +84,8 @@ func (m *testMesh) startRawPod(response string) <-chan string {
 	return heads
 }
 
-// readHead reads a head as it was written.
+// readRawHeaders reads an HTTP/1.1 start line and headers from r and returns
+// them unparsed.
 func readRawHeaders(r *bufio.Reader) (string, error) {
 	var b strings.Builder
 	for {
@@ -93,7 +97,8 @@ func readRawHeaders(r *bufio.Reader) (string, error) {
 	}
 }
 
-// With preserve_case a client and a server that know no other names than "X-FOO" and "X-bar" understand each other.
+// TestHeaderCase verifies that preserve_case keeps the spelling of header names
+// such as "X-FOO" and "X-bar" in both directions.
 func TestHeaderCase(t *testing.T) {
 	a, err := anypb.New(&casev3.PreserveCaseFormatterConfig{})
 	testutil.NoError(t, err)
@@ -123,7 +128,8 @@ func TestHeaderCase(t *testing.T) {
 	}
 }
 
-// The heads of answers have limits of their own. A change of them holds for the next request.
+// TestResponseHeaderLimits verifies that response headers have separate limits,
+// and that a changed limit applies to the next request.
 func TestResponseHeaderLimits(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy)
 	m.startRawPod("HTTP/1.1 200 OK\r\nContent-Length: 0\r\nX: " + strings.Repeat("x", 75<<10) +
@@ -149,7 +155,8 @@ func TestResponseHeaderLimits(t *testing.T) {
 	}
 }
 
-// A client that does not finish its request in time hears so, and that its connection ends, in the head and in the body.
+// TestSlowRequestGets408 verifies that a client that does not finish its
+// request headers or body in time gets status 408 with "connection: close".
 func TestSlowRequestGets408(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy, editHTTP(func(h *hcmv3.HttpConnectionManager) {
 		h.RequestHeadersTimeout, h.RequestTimeout = durationpb.New(200*time.Millisecond),
@@ -179,10 +186,13 @@ func TestSlowRequestGets408(t *testing.T) {
 	}
 }
 
-// Connections without requests are closed after idle_timeout: a client's, and those to endpoints.
+// TestIdleConnectionsAreClosed verifies that both downstream and upstream
+// connections are closed after their idle_timeout.
 func TestIdleConnectionsAreClosed(t *testing.T) {
-	t.Parallel()                 // it waits
-	const idle = 6 * time.Second // the endpoint's connection takes up to two, and longer on a busy machine
+	t.Parallel() // mostly waits
+	// Closing the upstream connection takes up to 2 seconds, and longer on a
+	// busy machine.
+	const idle = 6 * time.Second
 	m := newSampleMesh(t, withoutPolicy, editHTTP(func(h *hcmv3.HttpConnectionManager) {
 		h.CommonHttpProtocolOptions = &corev3.HttpProtocolOptions{IdleTimeout: durationpb.New(idle)}
 		h.DrainTimeout = durationpb.New(time.Millisecond)
@@ -191,14 +201,16 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 		o.CommonHttpProtocolOptions.IdleTimeout = durationpb.New(time.Second)
 	})
 	closed := make(chan struct{})
-	signalClosed := sync.OnceFunc(func() { close(closed) }) // a second request that is late gets a connection of its own
+	// A late second request gets a new connection, so this may be called twice.
+	signalClosed := sync.OnceFunc(func() { close(closed) })
 	m.startHBONEPod(podV1, func(c net.Conn) {
 		r := bufio.NewReader(c)
 		for {
 			if _, err := readRawHeaders(r); err != nil {
 				break
 			}
-			_, _ = io.WriteString(c, "HTTP/1.1 204 OK\r\n\r\n") // who has gone needs no answer
+			// Fails only if the proxy has closed.
+			_, _ = io.WriteString(c, "HTTP/1.1 204 OK\r\n\r\n")
 		}
 		_ = c.Close()
 		signalClosed()
@@ -234,7 +246,9 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 	}
 }
 
-// A body that comes after its head is copied as it comes, and a copy that nobody reads holds nobody up.
+// TestMirrorStreamsRequestBody verifies that a request body is mirrored as it
+// arrives, and that a mirror that does not read the body does not block the
+// original request.
 func TestMirrorStreamsRequestBody(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy, withoutTimeouts, editHTTP(func(h *hcmv3.HttpConnectionManager) {
 		for _, v := range h.GetRouteConfig().GetVirtualHosts() {
@@ -267,7 +281,7 @@ func TestMirrorStreamsRequestBody(t *testing.T) {
 	go func() {
 		for _, part := range []string{"one ", "two ", "three"} {
 			time.Sleep(20 * time.Millisecond)
-			_, _ = io.WriteString(send, part) // fails with the request
+			_, _ = io.WriteString(send, part) // an error also fails the request
 		}
 		_ = send.Close()
 	}()

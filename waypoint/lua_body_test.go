@@ -13,7 +13,9 @@ import (
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 )
 
-// A script that requires a body sees the request once, so pushes do not fail it.
+// TestBufferingLuaScriptSurvivesPush verifies that a script that requires a
+// request body runs only once per request, so that a push does not fail the
+// request.
 func TestBufferingLuaScriptSurvivesPush(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy, withoutTimeouts)
 	arrived, pushed := make(chan bool), make(chan bool)

@@ -14,20 +14,22 @@ import (
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 )
 
-// A script that is suspended between two chunks of a body resumes after pushes,
-// including one that replaces it. The next request runs the new script.
+// TestStreamingLuaScriptSurvivesPush verifies that a script that is suspended
+// between two body chunks resumes after pushes, including one that replaces the
+// script. The next request runs the new script.
 func TestStreamingLuaScriptSurvivesPush(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy, withoutTimeouts)
 	arrived := make(chan bool)
 	m.startHBONEPod(podV1, httpApp(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		first := make([]byte, 2)
-		_, _ = io.ReadFull(r.Body, first) // what is missing shows in the answer
+		_, _ = io.ReadFull(r.Body, first) // missing bytes show in the response
 		arrived <- true
 		rest, _ := io.ReadAll(r.Body)
 		_, _ = w.Write(append(first, rest...))
 	})))
 	m.setEndpoints(httpCluster, podV1+":5000")
-	// The script numbers the pieces, and changes their text with a function of the library string.
+	// The script numbers the chunks and transforms each one with the named
+	// function of Lua's string library.
 	use := func(change string) {
 		m.editMainListener(editHTTP(func(h *hcmv3.HttpConnectionManager) {
 			script := &corev3.DataSource{
@@ -47,7 +49,7 @@ func TestStreamingLuaScriptSurvivesPush(t *testing.T) {
 	}
 	use("upper")
 	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	// post returns when the first piece is with the endpoint.
+	// post returns when the endpoint has received the first chunk.
 	post := func(path, first string) (rest *io.PipeWriter, response <-chan string) {
 		r, w := io.Pipe()
 		t.Cleanup(func() { _ = w.Close() })

@@ -21,8 +21,10 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
-// A route is picked by the path that policy has judged, also where the question whether an upgrade is allowed is asked before
-// the filters: "/ws/../hello" is not below "/ws".
+// TestUpgradeRouteUsesNormalizedPath verifies that the route is selected by the
+// same normalized path that policies evaluate. This includes the check whether
+// an upgrade is allowed, which runs before the filters. For example,
+// "/ws/../hello" does not match the prefix "/ws".
 func TestUpgradeRouteUsesNormalizedPath(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy, editHTTP(func(h *hcmv3.HttpConnectionManager) {
 		h.UpgradeConfigs = nil
@@ -47,7 +49,9 @@ func TestUpgradeRouteUsesNormalizedPath(t *testing.T) {
 	}
 }
 
-// h2Inside makes HTTP/2 requests inside a tunnel that no ordinary client would send.
+// dialInnerHTTP2 opens a low-level HTTP/2 connection inside a new tunnel to
+// authority. Tests use it to send requests that an ordinary client would not
+// send.
 func (c *hboneClient) dialInnerHTTP2(t *testing.T, authority string) *h2.Conn {
 	t.Helper()
 	raw, err := c.openTunnel(authority)
@@ -58,7 +62,9 @@ func (c *hboneClient) dialInnerHTTP2(t *testing.T, authority string) *h2.Conn {
 	return conn
 }
 
-// A head that cannot be written to the endpoint must be answered, not waited for: the endpoint has nothing to answer.
+// TestUnforwardableRequestGetsError verifies that a request whose headers
+// cannot be written to the endpoint gets an error. The proxy must not wait for
+// a response, because the endpoint never received the request.
 func TestUnforwardableRequestGetsError(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy)
 	m.startHelloPods()
@@ -104,7 +110,9 @@ func wantErrorOrReset(t *testing.T, s *h2.Stream) {
 	}
 }
 
-// An empty line before a request does not make it another protocol: HTTP servers skip it, so HTTP policy and routes must see it.
+// TestLeadingEmptyLineUsesHTTPChain verifies that a request preceded by an
+// empty line is still detected as HTTP. HTTP servers skip the empty line, so
+// HTTP policies and routes must apply to the request.
 func TestLeadingEmptyLineUsesHTTPChain(t *testing.T) {
 	m := newSampleMesh(t)
 	m.startHelloPods()
@@ -124,10 +132,14 @@ func TestLeadingEmptyLineUsesHTTPChain(t *testing.T) {
 	}
 }
 
-// A head that takes longer than request_headers_timeout gets 408 and ends the connection; the time between two requests does not count.
+// TestRequestHeadersTimeout verifies that the proxy responds with 408 and
+// closes the connection if the request headers take longer than
+// request_headers_timeout. Idle time between two requests does not count toward
+// the timeout.
 func TestRequestHeadersTimeout(t *testing.T) {
 	t.Parallel()
-	const timeout = time.Second // a whole head is there in less, however busy the machine is
+	// Complete headers arrive within this time, even on a busy machine.
+	const timeout = time.Second
 	m := newSampleMesh(t, withoutPolicy, editHTTP(func(h *hcmv3.HttpConnectionManager) {
 		h.RequestHeadersTimeout = durationpb.New(timeout)
 	}))
@@ -169,7 +181,7 @@ func TestRequestHeadersTimeout(t *testing.T) {
 			}
 			return
 		case <-time.After(timeout / 10):
-			fmt.Fprint(conn, "a") // there is always a little more
+			fmt.Fprint(conn, "a") // keep the headers trickling in
 		case <-deadline:
 			t.Fatal("it goes on for ever")
 		}

@@ -15,7 +15,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
 )
 
-// client is a pod's ztunnel: one HBONE connection.
+// An hboneClient imitates the ztunnel of a client pod. It has one HBONE
+// connection.
 type hboneClient struct {
 	mesh *testMesh
 	conn *h2.Conn
@@ -26,7 +27,8 @@ func (m *testMesh) newClient(sa string) *hboneClient {
 	return m.dialHBONE(sa, *m.hboneAddr.Load())
 }
 
-// directly is a client that has no waypoint between itself and a pod behind HBONE.
+// newDirectClient returns a client that connects directly to the HBONE port of
+// pod, bypassing the waypoint.
 func (m *testMesh) newDirectClient(pod string) *hboneClient {
 	m.t.Helper()
 	m.mu.Lock()
@@ -46,7 +48,7 @@ func (m *testMesh) dialHBONE(sa, addr string) *hboneClient {
 	return c
 }
 
-// tunnel opens a CONNECT to authority.
+// openTunnel sends a CONNECT request for authority and returns the tunnel.
 func (c *hboneClient) openTunnel(authority string) (net.Conn, error) {
 	s, err := c.conn.Open()
 	if err != nil {
@@ -61,7 +63,8 @@ func (c *hboneClient) openTunnel(authority string) (net.Conn, error) {
 	return hbone.NetConn(conn), nil
 }
 
-// http is an HTTP/1.1 client whose connections are tunnels to authority.
+// http1Client returns an HTTP/1.1 client whose connections are tunnels to
+// authority.
 func (c *hboneClient) http1Client(authority string) *http.Client {
 	dial := func(context.Context, string, string) (net.Conn, error) {
 		conn, err := c.openTunnel(authority)
@@ -78,7 +81,8 @@ func (c *hboneClient) http1Client(authority string) *http.Client {
 	}
 }
 
-// http2 is an HTTP/2 prior-knowledge client.
+// http2Client returns an HTTP/2 prior-knowledge client whose connections are
+// tunnels to authority.
 func (c *hboneClient) http2Client(authority string) *http.Client {
 	p := new(http.Protocols)
 	p.SetUnencryptedHTTP2(true)
@@ -90,7 +94,8 @@ func (c *hboneClient) http2Client(authority string) *http.Client {
 	return &http.Client{Transport: tr, Timeout: 10 * time.Second}
 }
 
-// do makes a request and returns status and body.
+// doRequest sends a request with c and returns the status and body of the
+// response. It fails the test on error.
 func doRequest(t *testing.T, c *http.Client, method, url, body string) (int, string) {
 	t.Helper()
 	req, err := http.NewRequest(method, url, bytes.NewReader([]byte(body)))

@@ -41,29 +41,32 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 )
 
-// mesh is what stands around a waypoint in these tests: a control plane that sends what it is told over a real ADS stream, a
-// CA, clients with certificates, and pods behind HBONE terminators. Addresses of pods are virtual; Config.Dialer leads them to
-// loopback sockets.
+// A testMesh is the environment of a waypoint in these tests. It provides a
+// scripted control plane with a real ADS stream, a CA, clients with
+// certificates, and pods behind HBONE terminators. Pod addresses are virtual,
+// and Config.Dialer maps them to loopback sockets.
 type testMesh struct {
 	t                 *testing.T
 	ca                *testpki.Certificate
 	ads               *fakeADS
 	server            *waypoint.Server
-	logger            *slog.Logger // nil: the test's
-	logDenialReasons  bool         // see Config.LogReasons
-	disableFailureLog bool         // see Config.QuietFailures
+	logger            *slog.Logger // if nil, logs go to the test log
+	logDenialReasons  bool         // see Config.LogDenialReasons
+	disableFailureLog bool         // see Config.DisableFailureLog
 
 	extensions   []extend.Extension // see Config.Extensions
-	baggage      string             // what pods answer a CONNECT with
+	baggage      string             // baggage header in pods' CONNECT responses
 	connLifetime compiled.ConnectionLifetime
 	drainTime    time.Duration // see Config.DrainTime
 	windowBudget int64         // see Config.WindowBudget
-	// beforeCertificate runs, beside the waypoint, before that gets its certificate; nil: it has one from the start.
+	// beforeCertificate, if non-nil, runs concurrently with the waypoint, which
+	// gets its certificate only after the function returns. If it is nil, the
+	// waypoint starts with a certificate.
 	beforeCertificate func()
 	stop              context.CancelFunc
 	runResult         chan error
 
-	hboneAddr     atomic.Pointer[string] // of the HBONE port
+	hboneAddr     atomic.Pointer[string] // address of the waypoint's HBONE port
 	mu            sync.Mutex
 	loopbackAddrs map[string]string // "10.244.0.2:15008" → loopback address
 }
@@ -138,7 +141,8 @@ func (m *testMesh) start(drain waypoint.DrainOptions) {
 	testutil.Eventually(m.t, "ready", func() error { return s.Ready() })
 }
 
-// DialContext leads a pod's address to its loopback socket.
+// DialContext connects to the loopback socket that the virtual pod address is
+// mapped to.
 func (m *testMesh) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	m.mu.Lock()
 	real, ok := m.loopbackAddrs[address]
@@ -150,7 +154,9 @@ func (m *testMesh) DialContext(ctx context.Context, network, address string) (ne
 	return d.DialContext(ctx, network, real)
 }
 
-// hbonePod serves app, called for each connection, behind an HBONE terminator at ip:15008, as ztunnel does: over a socket.
+// startHBONEPod starts an HBONE terminator at ip:15008 and calls app for each
+// tunnel. Like ztunnel, the terminator connects to the application over a
+// socket.
 func (m *testMesh) startHBONEPod(ip string, app func(net.Conn)) *hbonePod {
 	m.t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -196,7 +202,7 @@ func (m *testMesh) mapAddress(virtual, real string) {
 	m.mu.Unlock()
 }
 
-// plainPod serves an HTTP handler on a pod's own port, without HBONE.
+// startPlainPod serves h at the virtual pod address addr, without HBONE.
 func (m *testMesh) startPlainPod(addr string, h http.Handler) {
 	m.t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -207,7 +213,8 @@ func (m *testMesh) startPlainPod(addr string, h http.Handler) {
 	m.mapAddress(addr, l.Addr().String())
 }
 
-// bridge connects a tunnel with app over a TCP connection, half-closes included.
+// bridgeTunnel connects the tunnel t to app over a TCP connection, and
+// propagates half-closes.
 func bridgeTunnel(t message.Conn, app func(net.Conn)) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -241,7 +248,8 @@ func bridgeTunnel(t message.Conn, app func(net.Conn)) {
 	_ = tcp.Close()
 }
 
-// httpApp serves HTTP/1.1 and h2c on a connection with net/http.
+// httpApp returns a function that serves HTTP/1.1 and h2c on a connection,
+// using net/http and the handler h.
 func httpApp(h http.Handler) func(net.Conn) {
 	p := new(http.Protocols)
 	p.SetHTTP1(true)
@@ -253,14 +261,15 @@ func httpApp(h http.Handler) func(net.Conn) {
 	}
 }
 
-// oneConn is a listener for one connection. It never ends: the connection's goroutine belongs to the server.
+// A singleConnListener is a listener for one connection that already exists.
+// Accept never fails, because the connection's goroutine belongs to the server.
 type singleConnListener struct{ conns chan net.Conn }
 
 func (l *singleConnListener) Accept() (net.Conn, error) { return <-l.conns, nil }
 func (l *singleConnListener) Close() error              { return nil }
 func (l *singleConnListener) Addr() net.Addr            { return &net.TCPAddr{} }
 
-// --- certificates
+// Certificates.
 
 func (m *testMesh) issueCert(id string, life time.Duration) (certPEM, keyPEM []byte) {
 	template := testpki.WorkloadTemplate(id)
@@ -279,9 +288,10 @@ func (m *testMesh) tlsConfig(id string, auth tls.ClientAuthType) *tls.Config {
 	}
 }
 
-// --- control plane
+// Control plane.
 
-// ads sends resources over delta ADS: all of a type when it is asked for, and what changes afterwards.
+// A fakeADS is a control plane that serves resources over delta ADS. It sends
+// all matching resources of a type on subscription, and then sends changes.
 type fakeADS struct {
 	discoveryv3.UnimplementedAggregatedDiscoveryServiceServer
 	t    *testing.T
@@ -291,10 +301,10 @@ type fakeADS struct {
 
 	mu           sync.Mutex
 	resources    map[string]map[string]*anypb.Any // type → name → resource
-	changed      chan struct{}                    // closed when res changed
+	changed      chan struct{}                    // closed when resources changes
 	acks         map[string]int
 	nacks        []string
-	withheldName string // the name of a resource that is withheld from subscribers
+	withheldName string // resource that is not sent to subscribers
 }
 
 func newFakeADS(t *testing.T) *fakeADS {
@@ -316,7 +326,8 @@ func (a *fakeADS) serve(l net.Listener) {
 	go func() { _ = s.Serve(l) }()
 }
 
-// stop ends the control plane; restart brings it back at the same address.
+// stop shuts down the control plane. A later call to restart serves again at
+// the same address.
 func (a *fakeADS) stop() { a.server.Stop() }
 
 func (a *fakeADS) restart() {
@@ -326,7 +337,7 @@ func (a *fakeADS) restart() {
 	a.serve(l)
 }
 
-// load takes the resources of a sample file.
+// loadFile publishes the resources in the JSON file at path.
 func (a *fakeADS) loadFile(path string) {
 	a.t.Helper()
 	b, err := os.ReadFile(path)
@@ -345,7 +356,7 @@ func (a *fakeADS) loadFile(path string) {
 	}
 }
 
-// endpoints makes HBONE pods the only endpoints of a cluster.
+// setEndpoints makes the given HBONE pods the only endpoints of cluster.
 func (m *testMesh) setEndpoints(cluster string, pods ...string) {
 	m.t.Helper()
 	cla := &endpointv3.ClusterLoadAssignment{ClusterName: cluster, Endpoints: []*endpointv3.LocalityLbEndpoints{{}}}
@@ -376,7 +387,7 @@ func resourceName(m proto.Message) string {
 	return ""
 }
 
-// set puts a resource into force.
+// set publishes m under the given resource name.
 func (a *fakeADS) set(name string, m proto.Message) {
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
 	testutil.NoError(a.t, err)
@@ -394,7 +405,7 @@ func (a *fakeADS) setRaw(name, typeURL string, b []byte) {
 	a.changed = make(chan struct{})
 }
 
-// clear takes all resources of a type out of force, and returns them.
+// removeAll removes all resources of a type and returns them.
 func (a *fakeADS) removeAll(typeURL string) map[string]*anypb.Any {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -405,7 +416,7 @@ func (a *fakeADS) removeAll(typeURL string) map[string]*anypb.Any {
 	return was
 }
 
-// remove takes a resource out of force.
+// remove deletes the named resource and notifies subscribers.
 func (a *fakeADS) remove(typeURL, name string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -414,14 +425,16 @@ func (a *fakeADS) remove(typeURL, name string) {
 	a.changed = make(chan struct{})
 }
 
-// silence withholds the endpoints or the extension config with the given name.
+// withhold stops the server from sending the endpoints or the extension config
+// with the given name.
 func (a *fakeADS) withhold(cluster string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.withheldName = cluster
 }
 
-// accepted is how many responses of a type were accepted.
+// ackCount returns the number of responses of the given type that the proxy has
+// acknowledged.
 func (a *fakeADS) ackCount(typeURL string) int {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -471,7 +484,8 @@ func (a *fakeADS) DeltaAggregatedResources(
 					resp.Resources = append(resp.Resources, &discoveryv3.Resource{Name: name, Resource: r})
 				}
 			}
-			if typ == xdsclient.TypeEndpoint { // istiod answers for a service that it does not know with an empty assignment
+			// For an unknown service, istiod sends an empty assignment.
+			if typ == xdsclient.TypeEndpoint {
 				for name := range w.names {
 					if _, ok := w.sent[name]; !ok && a.resources[typ][name] == nil {
 						w.sent[name] = ""
@@ -535,7 +549,7 @@ func (a *fakeADS) DeltaAggregatedResources(
 	}
 }
 
-// --- odds and ends
+// General helpers.
 
 type testWriter struct{ t *testing.T }
 

@@ -18,8 +18,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 )
 
-// figures is the table of the proxy's own metrics, beside Istio's: what is configured and not honoured, how old the configuration is, what the data
-// path does, and what was dropped rather than let anybody wait. Their names begin with waypoint_.
+// proxyMetrics returns the definitions of the proxy's own metrics, which are
+// exported in addition to Istio's standard metrics. They cover unsupported
+// configuration, the age of the configuration, data path activity, and
+// telemetry that was dropped to avoid blocking. Their names get the prefix
+// waypoint_.
 func (s *Server) proxyMetrics() []promfunc.Metric {
 	x, tcp, t, out := &s.httpEnv.Stats, &s.tcpEnv.Stats, s.tunnels, s.telemetry
 	return []promfunc.Metric{
@@ -79,8 +82,10 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 			Help: "Failed requests and TCP sessions by cause, excluding policy denials. The causes are listed in " +
 				"docs/guides/troubleshooting.md.",
 			Collect: func(emit promfunc.EmitFunc) {
-				for cause, n := range out.failures.Counts() { // all of them: a rate needs to see the first one come
-					emit(float64(n), failures.Cause(cause).String()) //nolint:gosec // less than NumCauses
+				// Export zero counts too, so that a rate query sees the first
+				// failure.
+				for cause, n := range out.failures.Counts() {
+					emit(float64(n), failures.Cause(cause).String()) // cause is less than NumCauses
 				}
 			}},
 		promfunc.Counter("tcp_sessions_total", tcp.Sessions.Load, "TCP sessions started."),
@@ -182,13 +187,15 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 			Name: "memory_limit_bytes", Type: gauge,
 			Help: "Soft memory limit of the garbage collector: GOMEMLIMIT, or a percentage of the container's " +
 				"memory limit.", Collect: func(emit promfunc.EmitFunc) {
-				if limit := readRuntimeMetric("/gc/gomemlimit:bytes"); limit < math.MaxInt64 { // which stands for none
+				// MaxInt64 means no limit.
+				if limit := readRuntimeMetric("/gc/gomemlimit:bytes"); limit < math.MaxInt64 {
 					emit(float64(limit))
 				}
 			},
 		},
 
-		// By cluster these are among Envoy's statistics, if they are asked for.
+		// The per-cluster values of these metrics are available in the
+		// Envoy-style statistics, if those are enabled.
 		promfunc.Gauge("upstream_requests_active", s.sumOverClusters(func(c *cluster.Stats) int64 {
 			return c.RequestsActive.Load()
 		}), "Requests and TCP sessions in flight to endpoints."),
@@ -227,7 +234,8 @@ func (s *Server) failedHandshakes() (n uint64) {
 	return n
 }
 
-// runtimeMetric is one that does not stop the world.
+// readRuntimeMetric returns the value of the named uint64 metric from
+// runtime/metrics. Reading it does not stop the world.
 func readRuntimeMetric(name string) uint64 {
 	sample := []metrics.Sample{{Name: name}}
 	metrics.Read(sample)
@@ -250,7 +258,9 @@ func (s *Server) countProblems() map[problems.Kind]float64 {
 
 func (s *Server) collectProblemsByKind(emit promfunc.EmitFunc) {
 	count := s.countProblems()
-	for _, kind := range problems.AllKinds { // all of them: an alert needs to see that there is none
+	// Export zero counts too, so that an alert can see that there is no
+	// problem.
+	for _, kind := range problems.AllKinds {
 		emit(count[kind], string(kind))
 	}
 }
@@ -261,7 +271,8 @@ func (s *Server) collectUnappliedCount(emit promfunc.EmitFunc) {
 	emit(count[problems.ConfigFailsClosed], string(problems.ServesNone))
 }
 
-// maxBehind bounds the series of parts: one mistake can concern all services.
+// maxUnappliedSeries limits the number of waypoint_config_behind_seconds
+// series, because a single misconfiguration can affect all services.
 const maxUnappliedSeries = 100
 
 func (s *Server) collectUnappliedAge(emit promfunc.EmitFunc) {
@@ -269,7 +280,9 @@ func (s *Server) collectUnappliedAge(emit promfunc.EmitFunc) {
 	for _, p := range s.problems.Current() {
 		part := [2]string{p.Affects, string(p.Serves)}
 		if (p.Kind == problems.ConfigStale || p.Kind == problems.ConfigFailsClosed) &&
-			len(emitted) < maxUnappliedSeries && !emitted[part] { // one part can have several mistakes
+			// One resource can have several errors, but it gets only one
+			// series.
+			len(emitted) < maxUnappliedSeries && !emitted[part] {
 			emitted[part] = true
 			emit(time.Since(p.Since).Seconds(), part[0], part[1])
 		}

@@ -18,8 +18,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// TestMetricsPage checks that the reference page lists exactly the waypoint_*
-// metrics, each with its type and labels.
+// TestMetricsReferenceIsComplete verifies that docs/reference/metrics.md lists
+// exactly the waypoint_* metrics, each with its type and labels.
 func TestMetricsReferenceIsComplete(t *testing.T) {
 	page, err := os.ReadFile("../docs/reference/metrics.md")
 	if err != nil {
@@ -79,7 +79,7 @@ func exportedMetrics(t *testing.T) map[string]string {
 	return all
 }
 
-// metricShape formats a metric's type and labels for comparison.
+// metricSignature formats a metric's type and labels for comparison.
 func metricSignature(kind string, labels []string) string {
 	return kind + "{" + strings.Join(slices.Sorted(slices.Values(labels)), ",") + "}"
 }

@@ -13,7 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint"
 )
 
-// counting is a ResponseWriter of a middleware's own, through which each piece of an answer has to pass.
+// A countingWriter is a middleware's wrapper around an http.ResponseWriter. It
+// counts the response body bytes that pass through it.
 type countingWriter struct {
 	http.ResponseWriter
 	bytes *atomic.Int64
@@ -26,9 +27,10 @@ func (c countingWriter) Write(p []byte) (int, error) {
 
 func (c countingWriter) Unwrap() http.ResponseWriter { return c.ResponseWriter }
 
-// A middleware's configuration changes while requests are inside it. They
-// continue for the drain time, or are reset if a policy denies them. Every call of
-// the middleware returns.
+// TestMiddlewareUpdateDuringRequests changes a middleware's configuration while
+// requests are inside the middleware. It verifies that the requests continue
+// for the drain time, or are reset if a policy denies them. Every call of the
+// middleware must return.
 func TestMiddlewareUpdateDuringRequests(t *testing.T) {
 	for _, wraps := range []bool{false, true} {
 		t.Run(fmt.Sprint("with a writer of its own: ", wraps), func(t *testing.T) {
@@ -79,7 +81,9 @@ func TestMiddlewareUpdateDuringRequests(t *testing.T) {
 			for _, o := range allowed {
 				o.wantEcho(t)
 			}
-			if passed := bytes.Load() - before; wraps && passed != 2*int64(len("tick")) { // what follows a 101 is no body
+			// WebSocket data after a 101 response is not a body, so it is not
+			// counted.
+			if passed := bytes.Load() - before; wraps && passed != 2*int64(len("tick")) {
 				t.Errorf("%d bytes have passed the middleware since the push", passed)
 			}
 			testutil.Eventually(t, "the calls of requests that have ended to return", func() error {
@@ -92,7 +96,8 @@ func TestMiddlewareUpdateDuringRequests(t *testing.T) {
 	}
 }
 
-// A custom build's own filter named "ratelimit" takes precedence over the built-in one.
+// TestCustomRateLimitFilterIsKept verifies that a custom filter named
+// "ratelimit" takes precedence over the built-in one.
 func TestCustomRateLimitFilterIsKept(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy, withPlugin)
 	m.extensions = append(m.extensions, extend.Filter("ratelimit", func(c struct{ Status int }) extend.Hooks {

@@ -23,7 +23,8 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 )
 
-// authorizer is an authorization service.
+// A fakeAuthorizer is an ext_authz service that allows or denies all requests
+// and counts its calls.
 type fakeAuthorizer struct {
 	authv3.UnimplementedAuthorizationServer
 	shouldDeny atomic.Bool
@@ -36,11 +37,14 @@ func (a *fakeAuthorizer) Check(context.Context, *authv3.CheckRequest) (*authv3.C
 	if a.shouldDeny.Load() {
 		code = codes.PermissionDenied
 	}
-	return &authv3.CheckResponse{Status: &status.Status{Code: int32(code)}}, nil //nolint:gosec // of a few codes
+	// gRPC codes are small.
+	return &authv3.CheckResponse{Status: &status.Status{Code: int32(code)}}, nil
 }
 
-// An authorization service that a push puts in front of HTTP, or of the CONNECT, is asked about kept tunnels before their next request. It is asked
-// once, however many pushes follow.
+// TestNewExtAuthzChecksOpenTunnels verifies that a network ext_authz filter
+// added by a push checks each open tunnel before the tunnel's next request. The
+// filter may precede the HTTP chain or the CONNECT chain. The service is called
+// only once, however many pushes follow.
 func TestNewExtAuthzChecksOpenTunnels(t *testing.T) {
 	for name, listener := range map[string]string{
 		"in front of HTTP": "main_internal", "in front of the CONNECT": "connect_terminate",
@@ -60,7 +64,7 @@ func TestNewExtAuthzChecksOpenTunnels(t *testing.T) {
 				m.mapAddress("10.244.0.77:9000", l.Addr().String())
 				m.ads.set("authorizer", &clusterv3.Cluster{Name: "authorizer",
 					LoadAssignment:       newLoadAssignment("authorizer", "10.244.0.77", 9000),
-					Http2ProtocolOptions: &corev3.Http2ProtocolOptions{}}) //nolint:staticcheck // the short form
+					Http2ProtocolOptions: &corev3.Http2ProtocolOptions{}}) //nolint:staticcheck // The deprecated form is shorter.
 				m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 				var tunnels atomic.Int64
 				c := m.newClient("sleep")

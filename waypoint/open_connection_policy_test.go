@@ -28,9 +28,12 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
-// These tests push a configuration under open connections: what has outlived the push may go on only if a new one could begin.
+// The tests in this file push a configuration while connections are open.
+// Existing traffic may continue only if the new configuration would also admit
+// it.
 
-// push changes the configuration by edit, and waits until it is in force.
+// pushAndWait calls edit, which must change the configuration, and waits until
+// a new configuration is active.
 func (m *testMesh) pushAndWait(t *testing.T, edit func()) {
 	t.Helper()
 	before := m.server.CompiledConfig().Version
@@ -38,7 +41,8 @@ func (m *testMesh) pushAndWait(t *testing.T, edit func()) {
 	m.waitForNewConfig(t, before)
 }
 
-// denyRules are the rules that deny whatever has a path; "" is for every request and every connection.
+// denyRules returns RBAC rules that deny requests for path. If path is empty,
+// the rules deny all requests and connections.
 func denyRules(path string) *rbacv3.RBAC {
 	what := &rbacv3.Permission{Rule: &rbacv3.Permission_Any{Any: true}}
 	if path != "" {
@@ -50,7 +54,8 @@ func denyRules(path string) *rbacv3.RBAC {
 		Principals:  []*rbacv3.Principal{{Identifier: &rbacv3.Principal_Any{Any: true}}}}}}
 }
 
-// denyRequests denies a path in every connection manager of a listener.
+// denyRequests returns a listener edit that denies requests for path in every
+// HTTP connection manager.
 func denyRequests(t *testing.T, path string) func(*listenerv3.Listener) {
 	return func(l *listenerv3.Listener) {
 		for _, c := range l.GetFilterChains() {
@@ -70,7 +75,8 @@ func denyRequests(t *testing.T, path string) func(*listenerv3.Listener) {
 	}
 }
 
-// denyConnections denies all connections, in front of HTTP too.
+// denyConnections returns a listener edit that denies all connections,
+// including those to HTTP filter chains.
 func denyConnections(t *testing.T) func(*listenerv3.Listener) {
 	a, err := anypb.New(&networkrbacv3.RBAC{StatPrefix: "tcp.", Rules: denyRules("")})
 	testutil.NoError(t, err)
@@ -83,7 +89,8 @@ func denyConnections(t *testing.T) func(*listenerv3.Listener) {
 	}
 }
 
-// withoutService gives the service's address to another one.
+// withoutService returns a listener edit that removes the sample Service by
+// replacing its VIP with another address.
 func withoutService(t *testing.T) func(*listenerv3.Listener) {
 	return func(l *listenerv3.Listener) {
 		b, err := protojson.Marshal(l)
@@ -92,7 +99,9 @@ func withoutService(t *testing.T) func(*listenerv3.Listener) {
 	}
 }
 
-// lasting serves what has no end: a WebSocket that echoes, and answers that say "tick" as long as the request's body does.
+// serveEndlessEcho serves requests that last until the client ends them. It
+// echoes the data of a WebSocket, and streams any other request's body back as
+// the response body.
 func serveEndlessEcho(w http.ResponseWriter, r *http.Request) {
 	c := http.NewResponseController(w)
 	if r.Header.Get("Upgrade") != "" {
@@ -124,7 +133,8 @@ func (f flushingWriter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// open is a request that lasts: what the client writes comes back.
+// An echoStream is a long-lived request that returns the data that the client
+// writes.
 type echoStream struct {
 	writer io.Writer
 	reader io.Reader
@@ -139,7 +149,7 @@ func (o echoStream) wantEcho(t *testing.T) {
 	testutil.NoError(t, err)
 }
 
-// websocket opens one inside a new tunnel.
+// openWebSocket opens a WebSocket to path inside a new tunnel.
 func (c *hboneClient) openWebSocket(t *testing.T, path string) echoStream {
 	t.Helper()
 	conn, err := c.openTunnel(httpVIP)
@@ -154,7 +164,8 @@ func (c *hboneClient) openWebSocket(t *testing.T, path string) echoStream {
 	return echoStream{conn, r}
 }
 
-// stream opens a request whose body and answer last.
+// openEchoStream starts a POST request to path whose request and response
+// bodies stay open.
 func openEchoStream(t *testing.T, c *http.Client, path string) echoStream {
 	t.Helper()
 	c.Timeout = 0
@@ -171,7 +182,9 @@ func openEchoStream(t *testing.T, c *http.Client, path string) echoStream {
 	return echoStream{w, resp.Body}
 }
 
-// A DENY ends what is open and would not be let in any more, whether it moves or is silent. All else goes on through the same push.
+// TestNewPolicyResetsDeniedRequests verifies that a new DENY policy resets the
+// in-flight requests that it matches, whether they are active or idle. All
+// other requests continue.
 func TestNewPolicyResetsDeniedRequests(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy, withoutTimeouts)
 	m.startHBONEPod(podV1, httpApp(http.HandlerFunc(serveEndlessEcho)))
@@ -206,8 +219,10 @@ func TestNewPolicyResetsDeniedRequests(t *testing.T) {
 	}
 }
 
-// Kept tunnels, silent ones too, are asked about before their next request: by the policy on the CONNECT, for connections to the HBONE port, and for
-// connections in front of HTTP.
+// TestNewPolicyAppliesToOpenTunnels verifies that open tunnels, including
+// unused ones, are rechecked before their next request. It covers policies for
+// CONNECT requests, for connections to the HBONE port and for connections to an
+// HTTP chain, and the removal of the Service.
 func TestNewPolicyAppliesToOpenTunnels(t *testing.T) {
 	for what, deny := range map[string]func(m *testMesh){
 		"on the CONNECT":               func(m *testMesh) { m.editListener("connect_terminate", denyRequests(t, "")) },
@@ -229,12 +244,13 @@ func TestNewPolicyAppliesToOpenTunnels(t *testing.T) {
 					t.Fatal(s)
 				}
 			}
-			silent, err := c.openTunnel(httpVIP) // in which nothing has been said
+			silent, err := c.openTunnel(httpVIP) // no data is sent before the push
 			testutil.NoError(t, err)
 			waitUntilAllParked(t)
 			m.pushAndWait(t, func() { deny(m) })
 			before := served.Load()
-			_, _ = io.WriteString(silent, "GET /hello HTTP/1.1\r\nhost: helloworld\r\nconnection: close\r\n\r\n") // an error shows in what is read
+			// The read below reveals an error.
+			_, _ = io.WriteString(silent, "GET /hello HTTP/1.1\r\nhost: helloworld\r\nconnection: close\r\n\r\n")
 			if response, _ := io.ReadAll(silent); len(response) > 0 {
 				t.Errorf("a silent tunnel is served: %q", response)
 			}
@@ -255,14 +271,17 @@ func TestNewPolicyAppliesToOpenTunnels(t *testing.T) {
 	}
 }
 
-// headers_with_underscores_action holds for both versions of HTTP, in kept tunnels too.
+// TestHeadersWithUnderscoresAction verifies that
+// headers_with_underscores_action applies to HTTP/1.1 and HTTP/2, including in
+// tunnels that are already open.
 func TestHeadersWithUnderscoresAction(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy)
 	m.startHBONEPod(podV1, httpApp(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)
 		for _, h := range []http.Header{r.Header, r.Trailer} {
 			for name, values := range h {
-				if strings.Contains(name, "_") && len(values) > 0 { // the names of trailers are announced
+				// Trailers that are only announced have no values.
+				if strings.Contains(name, "_") && len(values) > 0 {
 					fmt.Fprint(w, name, " ")
 				}
 			}
@@ -272,7 +291,8 @@ func TestHeadersWithUnderscoresAction(t *testing.T) {
 	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	c := m.newClient("sleep")
 	clients := map[string]*http.Client{"HTTP/1.1": c.http1Client(httpVIP), "HTTP/2": c.http2Client(httpVIP)}
-	// ask returns the answer to a request with an underscore in its head, or in its trailers.
+	// send sends a request with an underscore in a header or trailer name, and
+	// returns the response's status and body.
 	send := func(h *http.Client, trailer bool) string {
 		r, err := http.NewRequest(http.MethodPost, "http://helloworld/hello",
 			struct{ io.Reader }{strings.NewReader("x")})
@@ -316,14 +336,16 @@ func TestHeadersWithUnderscoresAction(t *testing.T) {
 			}
 			if got := send(h, true); version == "HTTP/2" &&
 				(got == "200 ") == (step.action == corev3.HttpProtocolOptions_REJECT_REQUEST) {
-				t.Errorf("%v in trailers: %q", step.action, got) // those of HTTP/1.1 are left out anyhow
+				// HTTP/1.1 trailers are always dropped.
+				t.Errorf("%v in trailers: %q", step.action, got)
 			}
 		}
 	}
 }
 
-// Sessions that have ended leave nothing behind: whether the client ended them, or nobody listened at the endpoint. Its circuit breaker has room for
-// the next one.
+// TestTCPSessionsReleaseResources verifies that a TCP session releases its
+// resources, whether the client ends it or the endpoint is unreachable. The
+// cluster's circuit breaker must then admit the next session.
 func TestTCPSessionsReleaseResources(t *testing.T) {
 	const tcpCluster = "inbound-vip|9000|tcp|helloworld.default.svc.cluster.local"
 	m := newSampleMesh(t, withoutPolicy)

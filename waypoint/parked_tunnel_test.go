@@ -19,7 +19,8 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
-// Tunnels whose clients have nothing to say give their goroutines back, and serve the next request all the same.
+// TestIdleTunnelsHoldNoGoroutine verifies that idle tunnels release their
+// goroutines and still serve the next request.
 func TestIdleTunnelsHoldNoGoroutine(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy)
 	m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
@@ -31,7 +32,9 @@ func TestIdleTunnelsHoldNoGoroutine(t *testing.T) {
 	for range n {
 		clients = append(clients, c.http1Client(httpVIP))
 	}
-	testutil.Eventually(t, "a goroutine in each tunnel", func() error { // in a slow round the first ones are parked before the last one is asked
+	// In a slow round, the first tunnels are parked before the last one gets
+	// its request.
+	testutil.Eventually(t, "a goroutine in each tunnel", func() error {
 		for _, h := range clients {
 			if s, _ := doRequest(t, h, "GET", "http://helloworld:5000/hello", ""); s != 200 {
 				t.Fatal(s)
@@ -56,7 +59,9 @@ func TestIdleTunnelsHoldNoGoroutine(t *testing.T) {
 	}
 }
 
-// The codec of a parked tunnel is let go. What the connection is allowed, what it has used of that, and half a head are there when it goes on.
+// TestParkedTunnelsKeepState verifies that a tunnel keeps its state although
+// its codec is released while it is parked. The connection's limits, its
+// request count and partially received headers must survive.
 func TestParkedTunnelsKeepState(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy)
 	m.startHelloPods()
@@ -102,13 +107,14 @@ func TestParkedTunnelsKeepState(t *testing.T) {
 	}
 }
 
-// waiting is how many goroutines of this process wait for requests in tunnels.
+// countHTTP1Goroutines returns the number of goroutines in this process that
+// are waiting for HTTP/1.1 requests in tunnels.
 func countHTTP1Goroutines() int {
 	buf := make([]byte, 16<<20)
 	return strings.Count(string(buf[:runtime.Stack(buf, true)]), "exchange.(*http1Loop).run")
 }
 
-// allParked waits until no tunnel holds a goroutine.
+// waitUntilAllParked waits until no tunnel holds a goroutine.
 func waitUntilAllParked(t *testing.T) {
 	t.Helper()
 	testutil.Eventually(t, "idle tunnels without goroutines", func() error {
@@ -119,7 +125,8 @@ func waitUntilAllParked(t *testing.T) {
 	})
 }
 
-// A parked tunnel notices that its client leaves, in order or not.
+// TestParkedTunnelDetectsClose verifies that a parked tunnel ends when its
+// client disconnects, either gracefully or abruptly.
 func TestParkedTunnelDetectsClose(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy)
 	m.startHelloPods()

@@ -16,7 +16,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/problems"
 )
 
-// lasts waits until a problem is in the list, the metric and the log.
+// waitForProblem waits until a problem with the given kind and reason appears
+// in the problem list, the metrics and the log.
 func (m *testMesh) waitForProblem(t *testing.T, log *syncBuffer, kind problems.Kind, reason string) {
 	t.Helper()
 	testutil.Eventually(t, string(kind), func() error {
@@ -38,11 +39,13 @@ func (m *testMesh) waitForProblem(t *testing.T, log *syncBuffer, kind problems.K
 	})
 }
 
-// After a mix-up of CAs, the waypoint refuses its clients or they refuse the waypoint; and an istiod that has gone takes the way to mend it along. The log, the
-// metric and the pages say so, each in its direction.
+// TestTLSAndIstiodProblemsAreReported verifies that the log, the metrics and
+// the problem list report a CA mismatch in each direction: the waypoint rejects
+// its clients, or the clients reject the waypoint. They must also report an
+// unreachable istiod, without which the mismatch cannot be fixed.
 func TestTLSAndIstiodProblemsAreReported(t *testing.T) {
-	t.Parallel()                                                   // it waits
-	m, stranger := newSampleMesh(t, withoutPolicy), newTestMesh(t) // each with a CA of its own
+	t.Parallel()                                                   // mostly waits
+	m, stranger := newSampleMesh(t, withoutPolicy), newTestMesh(t) // each has a different CA
 	log := &syncBuffer{}
 	m.logger = slog.New(slog.NewTextHandler(log, nil))
 	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
@@ -52,7 +55,7 @@ func TestTLSAndIstiodProblemsAreReported(t *testing.T) {
 
 	dial := func(cfg *tls.Config) {
 		if c, err := tls.Dial("tcp", *m.hboneAddr.Load(), cfg); err == nil {
-			_, _ = io.ReadAll(c) // the refusal comes after the handshake
+			_, _ = io.ReadAll(c) // the rejection arrives after the handshake
 			_ = c.Close()
 		}
 	}
@@ -70,9 +73,11 @@ func TestTLSAndIstiodProblemsAreReported(t *testing.T) {
 	m.waitForProblem(t, log, problems.IstiodUnreachable, "istiod is unreachable")
 }
 
-// A pod whose certificate does not come says so, and what the CA said.
+// TestMissingCertificateIsReported verifies that the proxy logs a problem while
+// it has no workload certificate, and logs the resolution when the certificate
+// arrives.
 func TestMissingCertificateIsReported(t *testing.T) {
-	t.Parallel() // it waits
+	t.Parallel() // mostly waits
 	m := newSampleMesh(t, withoutPolicy)
 	log := &syncBuffer{}
 	m.logger = slog.New(slog.NewTextHandler(log, nil))

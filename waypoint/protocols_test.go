@@ -29,7 +29,8 @@ import (
 
 const grpcCluster = "inbound-vip|6000|http|helloworld.default.svc.cluster.local"
 
-// grpcConn is a gRPC client connection over a tunnel.
+// grpcConn returns a gRPC client connection that runs over a tunnel to
+// authority.
 func (c *hboneClient) grpcConn(authority string) *grpc.ClientConn {
 	c.mesh.t.Helper()
 	cc, err := grpc.NewClient("passthrough:///"+authority, grpc.WithTransportCredentials(insecure.NewCredentials()),
@@ -39,7 +40,8 @@ func (c *hboneClient) grpcConn(authority string) *grpc.ClientConn {
 	return cc
 }
 
-// serveGRPC answers on any connection that it is given.
+// grpcInteropApp starts gRPC's interop test server and returns a function that
+// forwards a connection to that server.
 func grpcInteropApp(t *testing.T) func(net.Conn) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	testutil.NoError(t, err)
@@ -47,7 +49,7 @@ func grpcInteropApp(t *testing.T) func(net.Conn) {
 	testgrpc.RegisterTestServiceServer(s, interop.NewTestServer())
 	go func() { _ = s.Serve(l) }()
 	t.Cleanup(s.Stop)
-	return func(c net.Conn) { // pass the bytes on to the server's socket
+	return func(c net.Conn) { // Relay the bytes to the server's socket.
 		up, err := net.Dial("tcp", l.Addr().String())
 		if err != nil {
 			return
@@ -58,7 +60,9 @@ func grpcInteropApp(t *testing.T) func(net.Conn) {
 	}
 }
 
-// grpc's own interop cases, with its own client and server: unary, all kinds of streaming, metadata, status, cancellation.
+// TestGRPCInterop runs gRPC's interop test cases through the proxy, using
+// gRPC's own client and server. They cover unary calls, all kinds of streaming,
+// metadata, status codes and cancellation.
 func TestGRPCInterop(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy)
 	m.startHBONEPod(podV1, grpcInteropApp(t))
@@ -68,15 +72,17 @@ func TestGRPCInterop(t *testing.T) {
 	tc := testgrpc.NewTestServiceClient(cc)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	// These end the process when something is wrong, with the reason on standard error.
+	// On failure, these functions print the reason to standard error and exit
+	// the process.
 	interop.DoEmptyUnaryCall(ctx, tc)
 	interop.DoLargeUnaryCall(ctx, tc)
 	interop.DoClientStreaming(ctx, tc)
 	interop.DoServerStreaming(ctx, tc)
 	interop.DoPingPong(ctx, tc)
 	interop.DoEmptyStream(ctx, tc)
-	// Not DoTimeoutOnSleepingServer: client and server both watch its deadline of a millisecond, and a server that is faster
-	// resets the stream, which a proxy has to report as UNAVAILABLE.
+	// DoTimeoutOnSleepingServer is omitted. Both client and server watch its 1
+	// ms deadline. If the server is faster, it resets the stream, which a proxy
+	// must report as UNAVAILABLE.
 	interop.DoCancelAfterBegin(ctx, tc)
 	interop.DoCancelAfterFirstResponse(ctx, tc)
 	interop.DoCustomMetadata(ctx, tc)
@@ -85,9 +91,11 @@ func TestGRPCInterop(t *testing.T) {
 	interop.DoUnimplementedMethod(ctx, cc)
 }
 
-// A refused gRPC request is an HTTP 200 with grpc-status 7; nobody behind it is 14.
+// TestGRPCLocalReplies verifies that a denied gRPC request gets HTTP status 200
+// with grpc-status 7 (PERMISSION_DENIED), and that an unreachable backend
+// causes grpc-status 14 (UNAVAILABLE).
 func TestGRPCLocalReplies(t *testing.T) {
-	m := newSampleMesh(t) // POST is refused
+	m := newSampleMesh(t) // the sample policy denies POST
 	m.setEndpoints(grpcCluster, podV1+":6000")
 	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	tc := testgrpc.NewTestServiceClient(m.newClient("sleep").grpcConn(grpcVIP))
@@ -97,7 +105,8 @@ func TestGRPCLocalReplies(t *testing.T) {
 	}
 	m.editMainListener(withoutPolicy)
 	testutil.Eventually(t, "UNAVAILABLE", func() error {
-		_, err := tc.EmptyCall(context.Background(), &testgrpc.Empty{}) // nothing listens at the pod
+		// Nothing listens at the pod.
+		_, err := tc.EmptyCall(context.Background(), &testgrpc.Empty{})
 		if status.Code(err) != codes.Unavailable {
 			return fmt.Errorf("dead backend: %w", err)
 		}
@@ -105,7 +114,9 @@ func TestGRPCLocalReplies(t *testing.T) {
 	})
 }
 
-// A WebSocket handshake passes, and then bytes both ways, until the client leaves.
+// TestWebSocketUpgrade verifies that the proxy forwards a WebSocket handshake
+// and then relays data in both directions until the client closes the
+// connection.
 func TestWebSocketUpgrade(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy)
 	left := make(chan struct{})
@@ -134,7 +145,7 @@ func TestWebSocketUpgrade(t *testing.T) {
 	r := bufio.NewReader(conn)
 	resp, err := http.ReadResponse(r, nil)
 	testutil.NoError(t, err)
-	_ = resp.Body.Close() // a 101 has none
+	_ = resp.Body.Close() // a 101 response has no body
 	if resp.StatusCode != http.StatusSwitchingProtocols || resp.Header.Get("Upgrade") != "websocket" ||
 		resp.Header.Get("Sec-Websocket-Accept") != "a" {
 		t.Fatalf("%d %v", resp.StatusCode, resp.Header)
@@ -158,8 +169,9 @@ func TestWebSocketUpgrade(t *testing.T) {
 	}
 }
 
-// A server that ends its side of a WebSocket, as it should be the first to do (RFC 6455, 7.1.1), still gets what the client has to say, and an
-// orderly end.
+// TestServerHalfClosesWebSocket verifies that a server that closes its side of
+// a WebSocket first, as RFC 6455, section 7.1.1 recommends, still receives the
+// client's remaining data and a clean close.
 func TestServerHalfClosesWebSocket(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy)
 	last := make(chan string, 1)
@@ -170,7 +182,7 @@ func TestServerHalfClosesWebSocket(t *testing.T) {
 			return
 		}
 		fmt.Fprint(c, "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\nclose")
-		_ = c.(interface{ CloseWrite() error }).CloseWrite() // a failure shows at the client
+		_ = c.(interface{ CloseWrite() error }).CloseWrite() // an error shows at the client
 		b, err := io.ReadAll(r)
 		last <- fmt.Sprintf("%s %v", b, err)
 	})
@@ -205,7 +217,8 @@ func TestUnknownUpgradeIsRejected(t *testing.T) {
 	}
 }
 
-// A route that answers 204 by itself sends no body, whatever the configuration has for one.
+// TestDirectResponseWithoutBody verifies that a direct response with status 204
+// has no body, even if the route configures one.
 func TestDirectResponseWithoutBody(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy, editHTTP(func(h *hcmv3.HttpConnectionManager) {
 		for _, v := range h.GetRouteConfig().GetVirtualHosts() {
@@ -223,7 +236,7 @@ func TestDirectResponseWithoutBody(t *testing.T) {
 		resp, err := c.Get("http://helloworld:5000/hello")
 		testutil.NoError(t, err)
 		b, err := io.ReadAll(resp.Body)
-		_ = resp.Body.Close() // read to its end
+		_ = resp.Body.Close() // already read to the end
 		if err != nil || resp.StatusCode != http.StatusNoContent || len(b) > 0 ||
 			resp.Header.Get("Content-Length") != "" {
 			t.Errorf("%s: %d %q %v %v", name, resp.StatusCode, b, resp.Header, err)
@@ -231,7 +244,8 @@ func TestDirectResponseWithoutBody(t *testing.T) {
 	}
 }
 
-// Requests that are sent without waiting for answers are answered in order.
+// TestPipelining verifies that pipelined HTTP/1.1 requests get their responses
+// in order.
 func TestPipelining(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy)
 	m.startHelloPods()
@@ -245,7 +259,8 @@ func TestPipelining(t *testing.T) {
 	}
 	_, err = io.WriteString(conn, all.String())
 	testutil.NoError(t, err)
-	testutil.NoError(t, conn.(interface{ CloseWrite() error }).CloseWrite()) // half-closed: the answers come all the same
+	// Responses must arrive after a half-close.
+	testutil.NoError(t, conn.(interface{ CloseWrite() error }).CloseWrite())
 	r := bufio.NewReader(conn)
 	for i := range n {
 		resp, err := http.ReadResponse(r, nil)
@@ -259,7 +274,8 @@ func TestPipelining(t *testing.T) {
 	}
 }
 
-// The upstream connection is used again, and tunnels to one pod share one HBONE connection.
+// TestUpstreamPooling verifies that upstream connections are reused, and that
+// tunnels to the same pod share one HBONE connection.
 func TestUpstreamPooling(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy)
 	p := m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
@@ -293,19 +309,22 @@ func TestUpstreamPooling(t *testing.T) {
 	}
 }
 
-// An answer's head does not wait for the body, which may be long in coming: server-sent events, a watch.
+// TestResponseHeadersDoNotWaitForBody verifies that response headers are
+// forwarded before the body arrives. The body may be delayed for a long time,
+// as with server-sent events or a watch.
 func TestResponseHeadersDoNotWaitForBody(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy)
 	release := make(chan struct{})
 	m.startHBONEPod(podV1, httpApp(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(http.StatusOK)
-		_ = http.NewResponseController(w).Flush() // the client sees what fails
+		_ = http.NewResponseController(w).Flush() // an error shows at the client
 		<-release
 		fmt.Fprint(w, "an event")
 	})))
 	m.setEndpoints(httpCluster, podV1+":5000")
 	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	resp, err := m.newClient("sleep").http1Client(httpVIP).Get("http://helloworld:5000/hello") // it has a time limit
+	// The client has a timeout.
+	resp, err := m.newClient("sleep").http1Client(httpVIP).Get("http://helloworld:5000/hello")
 	testutil.NoError(t, err)
 	close(release)
 	body, err := io.ReadAll(resp.Body)

@@ -7,9 +7,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// Ready returns nil when the pod may be sent traffic: clusters and listeners have been accepted once, the first
-// configuration is in force with its ports bound and the certificates that it needs, and the server is not draining. Once it
-// was ready, an istiod that goes away does not change that; a certificate that is about to end does.
+// Ready returns nil if the pod can receive traffic, or an error that explains
+// why it cannot. The server is ready when all of these are true:
+//   - Clusters and listeners have been accepted at least once.
+//   - The first configuration is active, its ports are bound, and the
+//     certificates that it needs are available.
+//   - The server is not draining.
+//
+// Once the server is ready, losing the connection to istiod does not make it
+// unready. A workload certificate that is about to expire does.
 func (s *Server) Ready() error {
 	if s.Draining() {
 		return errors.New("server is terminated: draining")
@@ -22,7 +28,8 @@ func (s *Server) Ready() error {
 	}
 	cds, lds := s.xds.Stats(xdsclient.TypeCluster), s.xds.Stats(xdsclient.TypeListener)
 	p := s.activeConfig.Load()
-	// An answer is a NACK for one bad part; the others are in force all the same.
+	// One invalid resource causes a NACK of the whole response, but the other
+	// resources are still applied. So also check the active configuration.
 	if cds.Accepted == 0 && len(p.Clusters) == 0 || lds.Accepted == 0 && len(p.Listeners) == 0 {
 		counts := fmt.Sprintf("cds updates: %d successful, %d rejected; lds updates: %d successful, %d rejected",
 			cds.Accepted, cds.Rejected, lds.Accepted, lds.Rejected)

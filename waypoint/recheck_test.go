@@ -33,8 +33,8 @@ import (
 
 const tcpServiceCluster = "inbound-vip|9000|tcp|helloworld.default.svc.cluster.local"
 
-// checkFunc is an authorization service that calls the function and then allows
-// the request.
+// An authzCheckFunc is an ext_authz service that calls the function and then
+// allows the request.
 type authzCheckFunc func(ctx context.Context, r *authv3.AttributeContext_HttpRequest)
 
 func (f authzCheckFunc) Check(ctx context.Context, q *authv3.CheckRequest) (*authv3.CheckResponse, error) {
@@ -42,7 +42,8 @@ func (f authzCheckFunc) Check(ctx context.Context, q *authv3.CheckRequest) (*aut
 	return &authv3.CheckResponse{Status: &status.Status{}}, nil
 }
 
-// serveAuthorizer runs an authorization service behind the cluster "authorizer".
+// serveAuthorizer runs an authorization service behind the cluster
+// "authorizer".
 func (m *testMesh) serveAuthorizer(check authzCheckFunc) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	testutil.NoError(m.t, err)
@@ -57,7 +58,8 @@ func (m *testMesh) serveAuthorizer(check authzCheckFunc) {
 	})
 }
 
-// extAuthz returns a filter configuration that calls the cluster "authorizer".
+// extAuthzFilter returns an ext_authz filter configuration that calls the
+// cluster "authorizer".
 func extAuthzFilter() *httpauthzv3.ExtAuthz {
 	return &httpauthzv3.ExtAuthz{
 		TransportApiVersion: corev3.ApiVersion_V3,
@@ -76,12 +78,13 @@ func luaScript(source string) *luav3.Lua {
 	}
 }
 
-// unrelatedRoute adds a route that no request in these tests matches.
+// withUnrelatedRoute returns a listener edit that adds a route that no request
+// in these tests matches.
 func withUnrelatedRoute() func(*listenerv3.Listener) {
 	return editHTTP(routeEdit("/elsewhere", directResponseRoute(http.StatusOK)))
 }
 
-// denyTCP denies all connections to the TCP port.
+// denyTCP returns a listener edit that denies all connections to the TCP port.
 func denyTCP(t *testing.T) func(*listenerv3.Listener) {
 	return func(l *listenerv3.Listener) {
 		i := slices.IndexFunc(l.GetFilterChains(), func(c *listenerv3.FilterChain) bool {
@@ -106,8 +109,10 @@ func wantReset(t *testing.T, r io.Reader) {
 	}
 }
 
-// The upstream may have acted on a request, so the client must get its response.
-// For example, a client that got a redirect would place its order twice.
+// TestSentRequestKeepsItsResponse verifies that a push does not replace the
+// response to a request that was already forwarded, because the upstream may
+// have acted on the request. For example, a client that got a redirect instead
+// would place its order twice.
 func TestSentRequestKeepsItsResponse(t *testing.T) {
 	redirect := &routev3.Route{Action: &routev3.Route_Redirect{Redirect: &routev3.RedirectAction{
 		ResponseCode: routev3.RedirectAction_PERMANENT_REDIRECT, HostRedirect: "other"}}}
@@ -145,7 +150,9 @@ func TestSentRequestKeepsItsResponse(t *testing.T) {
 	}
 }
 
-// A push arrives while the authorization service is checking a request.
+// TestPushDuringAuthorization verifies that a push that arrives during an
+// ext_authz check applies to the request, and that the service is not called
+// again.
 func TestPushDuringAuthorization(t *testing.T) {
 	for name, c := range map[string]struct {
 		edit func(*listenerv3.Listener)
@@ -174,8 +181,9 @@ func TestPushDuringAuthorization(t *testing.T) {
 	}
 }
 
-// A recheck calls no service, so a hung one cannot delay a DENY policy or reset
-// a healthy stream.
+// TestDenyIsNotDelayedByHungService verifies that rechecking open streams after
+// a push calls no external service. A hung service therefore cannot delay a
+// DENY policy or reset a healthy stream.
 func TestDenyIsNotDelayedByHungService(t *testing.T) {
 	streams := 3000
 	if testing.Short() {
@@ -217,8 +225,9 @@ func TestDenyIsNotDelayedByHungService(t *testing.T) {
 	}
 }
 
-// A guard's per-route configuration counts as part of the guard. Other routes do
-// not.
+// TestPerRouteGuardChange verifies that a change to the per-route configuration
+// of a guard filter, such as ext_authz, drains open streams. A change to an
+// unrelated route does not.
 func TestPerRouteGuardChange(t *testing.T) {
 	disable := func(path string) func(*listenerv3.Listener) {
 		return editHTTP(func(h *hcmv3.HttpConnectionManager) {
@@ -245,8 +254,9 @@ func TestPerRouteGuardChange(t *testing.T) {
 	wantReset(t, socket.reader)
 }
 
-// A policy inside an ExtensionWithMatcher cannot be evaluated again. It counts as
-// a guard, so a change of only its matcher drains open streams.
+// TestMatcherChangeDrains verifies that changing only the matcher of an
+// ExtensionWithMatcher drains open streams. The policy inside the wrapper
+// cannot be evaluated again, so it is treated as a guard.
 func TestMatcherChangeDrains(t *testing.T) {
 	skipping := func(prefix string) func(*listenerv3.Listener) {
 		var wrapper matchingv3.ExtensionWithMatcher
@@ -279,8 +289,9 @@ func TestMatcherChangeDrains(t *testing.T) {
 	wantReset(t, socket.reader)
 }
 
-// A guard for CONNECT requests cannot run for a tunnel that is already open. As
-// in Envoy, the tunnel is drained.
+// TestNewConnectGuardDrainsTunnels verifies that open tunnels are drained, as
+// in Envoy, when a push adds a guard filter for CONNECT requests. The filter
+// cannot run for a tunnel that is already open.
 func TestNewConnectGuardDrainsTunnels(t *testing.T) {
 	for _, drainTime := range []time.Duration{time.Hour, time.Nanosecond} {
 		t.Run(drainTime.String(), func(t *testing.T) {

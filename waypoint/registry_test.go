@@ -13,7 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint"
 )
 
-// A Telemetry resource may label metrics with what the node says of itself.
+// TestMetricLabelsUseNodeAttributes verifies that a Telemetry resource can
+// label metrics with attributes of the xDS node.
 func TestMetricLabelsUseNodeAttributes(t *testing.T) {
 	r := waypoint.NewRegistry(&corev3.Node{Id: "waypoint~1"}, metrics.MeshOptions{}, nil)
 	chain, unsupportedFields := r.Mesh.Chain(&stats.PluginConfig{Reporter: stats.Reporter_SERVER_GATEWAY,

@@ -17,7 +17,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint"
 )
 
-// queuedFrom returns the unread bytes in all sockets whose peer has the port.
+// unreadBytesFromPort returns the total number of unread bytes in all TCP
+// sockets whose remote port is port.
 func unreadBytesFromPort(t *testing.T, port int) (total int64) {
 	table, err := os.ReadFile("/proc/net/tcp")
 	testutil.NoError(t, err)
@@ -32,8 +33,10 @@ func unreadBytesFromPort(t *testing.T, port int) (total int64) {
 	return total
 }
 
-// Clients start downloads from an endpoint outside the mesh, and stop reading.
-// The data that the kernel holds for them counts against the pod's memory limit.
+// TestStalledDownloadsKeepSocketBuffersSmall verifies that kernel receive
+// buffers stay small when clients stop reading downloads from an endpoint
+// outside the mesh. The data in these buffers counts against the pod's memory
+// limit.
 func TestStalledDownloadsKeepSocketBuffersSmall(t *testing.T) {
 	const downloads, budget = 60, 16 << 20
 	m := newSampleMesh(t, withoutPolicy, withoutTimeouts)
@@ -48,8 +51,9 @@ func TestStalledDownloadsKeepSocketBuffersSmall(t *testing.T) {
 	testutil.NoError(t, err)
 	stalled, chunk := make(chan struct{}, downloads), make([]byte, 64<<10)
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		// A write that times out shows that the buffers on the way are full. If a
-		// pause makes it time out early, the test measures less and still passes.
+		// A write that times out shows that all buffers on the path are full.
+		// If a pause makes it time out early, the test measures less and still
+		// passes.
 		for err := error(nil); err == nil; _, err = w.Write(chunk) {
 			_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(2 * time.Second))
 		}

@@ -28,7 +28,8 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 )
 
-// workload is a WDS workload with one address, on the wire.
+// encodeWorkload returns the protobuf encoding of a WDS workload with one IP
+// address.
 func encodeWorkload(uid, name, ns, sa, canonical, revision string, ip ...byte) []byte {
 	var b []byte
 	str := func(num protowire.Number, s string) {
@@ -48,7 +49,8 @@ func encodeWorkload(uid, name, ns, sa, canonical, revision string, ip ...byte) [
 
 const workloadTypeURL = "type.googleapis.com/istio.workload.Workload"
 
-// One request is told of three times, with the same values: metric, access log line and span.
+// TestMetricLogAndSpanAgree verifies that the metric, the access log line and
+// the span of a request report the same values.
 func TestMetricLogAndSpanAgree(t *testing.T) {
 	t.Parallel()
 	spans := make(chan map[string]any, 10)
@@ -209,7 +211,7 @@ func TestMetricLogAndSpanAgree(t *testing.T) {
 	})
 }
 
-// istioFormat is the default text format of Istio's access log.
+// istioAccessLogFormat is the default text format of Istio's access log.
 const istioAccessLogFormat = "[%START_TIME%] \"%REQ(:METHOD)% %REQ(X-ENVOY-ORIGINAL-PATH?:PATH)% %PROTOCOL%\" " +
 	"%RESPONSE_CODE% %RESPONSE_FLAGS% " +
 	"%RESPONSE_CODE_DETAILS% %CONNECTION_TERMINATION_DETAILS% \"%UPSTREAM_TRANSPORT_FAILURE_REASON%\" " +
@@ -220,7 +222,8 @@ const istioAccessLogFormat = "[%START_TIME%] \"%REQ(:METHOD)% %REQ(X-ENVOY-ORIGI
 	"%DOWNSTREAM_LOCAL_ADDRESS% " +
 	"%DOWNSTREAM_REMOTE_ADDRESS% %REQUESTED_SERVER_NAME% %ROUTE_NAME%\n"
 
-// TCP sessions are counted, with the bytes that went each way.
+// TestTCPMetrics verifies that TCP sessions and their bytes in each direction
+// are counted.
 func TestTCPMetrics(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy)
 	m.startHBONEPod(podV1, func(c net.Conn) { _, _ = io.Copy(c, c); _ = c.Close() })

@@ -27,7 +27,8 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 )
 
-// inspectTLS adds a tls_inspector, as istiod does when a service has a TLS port.
+// withTLSInspector adds a tls_inspector listener filter to l, as istiod does
+// when a service has a TLS port.
 func withTLSInspector(l *listenerv3.Listener) {
 	a, _ := anypb.New(&tlsinspectorv3.TlsInspector{}) // an empty message
 	l.ListenerFilters = append(l.ListenerFilters, &listenerv3.ListenerFilter{
@@ -35,7 +36,8 @@ func withTLSInspector(l *listenerv3.Listener) {
 	})
 }
 
-// denyName puts a DENY by connection.sni before the chains for TCP.
+// denySNI returns a listener edit that adds a DENY policy for the given
+// connection.sni value to each TCP filter chain.
 func denySNI(t *testing.T, name string) func(*listenerv3.Listener) {
 	a, err := anypb.New(&networkrbacv3.RBAC{StatPrefix: "tcp.",
 		Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: map[string]*rbacv3.Policy{"name": {
@@ -63,7 +65,8 @@ func withListenerFiltersTimeout(d time.Duration, continueOnTimeout bool) func(*l
 	}
 }
 
-// heard is what a client's connection would carry, without a server.
+// A recordingConn is a net.Conn without a server. It records the bytes written
+// to it, and reads return io.EOF.
 type recordingConn struct {
 	net.Conn
 	written strings.Builder
@@ -74,29 +77,36 @@ func (h *recordingConn) Read([]byte) (int, error)         { return 0, io.EOF }
 func (h *recordingConn) SetWriteDeadline(time.Time) error { return nil }
 func (h *recordingConn) Close() error                     { return nil }
 
-// helloFor is what a TLS client says first; a line follows, so that greeter answers.
+// clientHelloFor returns a TLS ClientHello for the server name. A newline
+// follows it, so that serveGreeter responds.
 func clientHelloFor(name string) string {
 	h := &recordingConn{}
-	_ = tls.Client(h, &tls.Config{ServerName: name, MinVersion: tls.VersionTLS12}).Handshake() // it ends for want of an answer
+	// Fails, since there is no server.
+	_ = tls.Client(h, &tls.Config{ServerName: name, MinVersion: tls.VersionTLS12}).Handshake()
 	return h.written.String() + "\n"
 }
 
 const sniffedTCPCluster, declaredTCPCluster = "inbound-vip|7000|tcp|helloworld.default.svc.cluster.local",
 	"inbound-vip|9000|tcp|helloworld.default.svc.cluster.local"
 
-// greeted opens a tunnel to greeter and returns what it says first: "" if it never does.
+// readGreeting opens a tunnel to a serveGreeter backend at the address to. It
+// returns the connection, a reader for it and the first line received. The line
+// is empty if no greeting arrives.
 func readGreeting(t *testing.T, c *hboneClient, to string) (net.Conn, *bufio.Reader, string) {
 	t.Helper()
 	conn, err := c.openTunnel(to)
-	if err != nil { // reset so soon after the 200 that it was not seen
+	if err != nil { // the reset arrived before the 200 was read
 		return nil, nil, ""
 	}
 	r := bufio.NewReader(conn)
-	line, _ := r.ReadString('\n') // a reset
+	line, _ := r.ReadString('\n') // fails on a reset
 	return conn, r, line
 }
 
-// The name in a hello is there for policy before anything is dialled; where only the log wants it, a server that speaks first does not wait for it.
+// TestSNIPolicyInsideTunnel verifies that policies see the SNI of a ClientHello
+// inside a tunnel before the proxy dials the upstream. If only the access log
+// needs the SNI, a server-first protocol is not delayed by waiting for a
+// ClientHello.
 func TestSNIPolicyInsideTunnel(t *testing.T) {
 	log := filepath.Join(t.TempDir(), "log")
 	logged := editTCPProxy(func(p *tcpv3.TcpProxy) {
@@ -122,7 +132,8 @@ func TestSNIPolicyInsideTunnel(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// The session is open when a policy comes that concerns its name, and ends; another one would not.
+	// A new policy that denies the SNI of an open session ends that session.
+	// Sessions with other names are not affected.
 	m.editMainListener(denySNI(t, "open.example"))
 	testutil.Eventually(t, "the end of the session", func() error {
 		if err := sendHello(conn, r, "x.example"); err == nil {
@@ -137,7 +148,7 @@ func TestSNIPolicyInsideTunnel(t *testing.T) {
 		if _, err := io.WriteString(conn, clientHelloFor(name)); err != nil {
 			t.Fatal(err)
 		}
-		line, _ := r.ReadString('\n') // a reset
+		line, _ := r.ReadString('\n') // fails on a reset
 		if passes != (line == "220 who are you?\n") {
 			t.Errorf("%s: the server said %q", name, line)
 		}
@@ -153,8 +164,11 @@ func TestSNIPolicyInsideTunnel(t *testing.T) {
 	})
 }
 
-// A client that says nothing on a port that is inspected: its connection ends with listener_filters_timeout, or goes on as plain TCP with
-// continue_on_listener_filters_timeout. A hello that comes after that meets policy all the same.
+// TestListenerFiltersTimeout verifies the handling of a client that sends
+// nothing on an inspected port. Its connection is closed after
+// listener_filters_timeout, or continues as plain TCP if
+// continue_on_listener_filters_timeout is set. A ClientHello that arrives later
+// is still checked against the policy.
 func TestListenerFiltersTimeout(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy, withListenerFiltersTimeout(200*time.Millisecond, false))
 	m.startHBONEPod(podV1, serveGreeter)

@@ -29,7 +29,8 @@ func httpFilter(t *testing.T, name string, config proto.Message) *hcmv3.HttpFilt
 	return &hcmv3.HttpFilter{Name: name, ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: a}}
 }
 
-// metric returns the line of a metric that begins so, "" if there is none.
+// metricLine returns the first line of the server's metrics that starts with
+// prefix, or "" if there is none.
 func (m *testMesh) metricLine(prefix string) string {
 	m.t.Helper()
 	var b strings.Builder
@@ -42,9 +43,16 @@ func (m *testMesh) metricLine(prefix string) string {
 	return ""
 }
 
-// A filter that cannot be run and is added to a service refuses its requests, on connections that are open too: it could be what denies. With a regular expression
-// that is none, which Envoy would not take either, the service goes on with the routes from before, under new policy. istiod hears of both, with each
-// push; the log has each once; the metric has it until it is taken back.
+// TestUnappliedConfigIsReported verifies how the proxy handles and reports two
+// configuration errors.
+//
+// If a filter that cannot run is added to a service, the service fails closed,
+// even on open connections, because the filter might deny requests. If a route
+// has an invalid regular expression, which Envoy would also reject, the service
+// keeps its previous routes but uses the new policy.
+//
+// Both errors are reported to istiod on each push, logged once, and exported as
+// a metric until they are fixed.
 func TestUnappliedConfigIsReported(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy)
 	log := &syncBuffer{}
@@ -128,10 +136,11 @@ func TestUnappliedConfigIsReported(t *testing.T) {
 	}
 }
 
-// A chain keeps its previous version until its extension config (ECDS) arrives. If
-// that never happens, the chain fails closed.
+// TestChainWaitsForExtensionConfig verifies that a filter chain keeps its
+// previous version until its extension config (ECDS) arrives. If the config
+// never arrives, the chain fails closed.
 func TestChainWaitsForExtensionConfig(t *testing.T) {
-	t.Parallel() // it waits
+	t.Parallel() // mostly waits
 	m := newSampleMesh(t, withoutPolicy)
 	m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
 	m.setEndpoints(httpCluster, podV1+":5000")

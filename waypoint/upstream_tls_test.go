@@ -25,14 +25,19 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 )
 
-// These tests change what protects the way to the endpoints, under connections that are in use.
+// The tests in this file change the TLS settings for endpoints while upstream
+// connections are in use.
 
-// tlsPod serves HTTP in plain text and over TLS, at podV1 behind HBONE, or at podV2 without it. It counts the requests with the header "after" that come in plain text.
+// startTLSPod starts a pod that serves h both in plaintext and over TLS with
+// the identity id. The pod is at podV1 behind HBONE if behindHBONE is true, and
+// at podV2 without HBONE otherwise. The returned counter counts the plaintext
+// requests that have an "after" header.
 func (m *testMesh) startTLSPod(id string, behindHBONE bool, h http.Handler) (plain *atomic.Int64) {
 	m.t.Helper()
 	plain = new(atomic.Int64)
 	cfg := m.tlsConfig(id, tls.NoClientCert)
-	cfg.NextProtos, cfg.MinVersion = []string{"h2", "http/1.1"}, tls.VersionTLS12 // as far as Envoy's default goes
+	// Envoy's default maximum version.
+	cfg.NextProtos, cfg.MinVersion = []string{"h2", "http/1.1"}, tls.VersionTLS12
 	app := func(c net.Conn) {
 		r := bufio.NewReader(c)
 		first, err := r.Peek(1)
@@ -43,7 +48,7 @@ func (m *testMesh) startTLSPod(id string, behindHBONE bool, h http.Handler) (pla
 		c = &peekedConn{c, r}
 		if secure {
 			t := tls.Server(c, cfg)
-			if t.Handshake() != nil { // the waypoint does not trust us
+			if t.Handshake() != nil { // the waypoint does not trust this pod
 				_ = c.Close()
 				return
 			}
@@ -78,7 +83,8 @@ func (m *testMesh) startTLSPod(id string, behindHBONE bool, h http.Handler) (pla
 	return plain
 }
 
-// originate makes a cluster speak TLS to its endpoints, behind their tunnels.
+// originateTLS configures cluster to use TLS to its endpoints, inside their
+// tunnels. If edit is non-nil, it modifies the TLS context.
 func (m *testMesh) originateTLS(cluster string, edit func(*tlsv3.UpstreamTlsContext)) {
 	m.t.Helper()
 	m.ads.mu.Lock()
@@ -107,7 +113,10 @@ func (m *testMesh) originateTLS(cluster string, edit func(*tlsv3.UpstreamTlsCont
 	m.ads.set(cluster, &c)
 }
 
-// load asks without a pause, from many clients, until stop is called: there is always a busy connection. What is asked after since is set says so.
+// startLoad sends requests continuously from several clients, so that some
+// connection is always busy. Requests sent after afterPush is set carry an
+// "after" header. The returned function stops the load and returns the number
+// of failed requests.
 func startLoad(t *testing.T, c *hboneClient, afterPush *atomic.Bool) (stop func() (failed int64)) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
@@ -144,8 +153,10 @@ func startLoad(t *testing.T, c *hboneClient, afterPush *atomic.Bool) (stop func(
 	return func() int64 { cancel(); wg.Wait(); return failed.Load() }
 }
 
-// Once TLS is turned on, no request goes out in plain text, however busy the connections are, and none fails for it. What has no end of its own
-// ends.
+// TestEnablingTLSUnderLoad verifies that no request is sent in plaintext after
+// TLS is enabled, however busy the connections are, and that no request fails
+// because of the change. Long-lived plaintext streams such as WebSockets must
+// be reset.
 func TestEnablingTLSUnderLoad(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy)
 	plain := m.startTLSPod("spiffe://cluster.local/ns/default/sa/helloworld", true,
@@ -180,7 +191,8 @@ func TestEnablingTLSUnderLoad(t *testing.T) {
 	}
 }
 
-// A TCP session in plain text ends when TLS is turned on.
+// TestEnablingTLSEndsPlaintextSessions verifies that a plaintext TCP session is
+// reset when TLS is enabled for its cluster.
 func TestEnablingTLSEndsPlaintextSessions(t *testing.T) {
 	const tcpCluster = "inbound-vip|9000|tcp|helloworld.default.svc.cluster.local"
 	m := newSampleMesh(t, withoutPolicy)
@@ -197,7 +209,8 @@ func TestEnablingTLSEndsPlaintextSessions(t *testing.T) {
 	}
 }
 
-// When only the check of the server's name is turned on, connections that were never checked serve no more.
+// TestNewSANCheckDiscardsConnections verifies that existing TLS connections are
+// no longer used after a push that only adds a check of the server's name.
 func TestNewSANCheckDiscardsConnections(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy)
 	var fooled atomic.Int64
@@ -237,7 +250,9 @@ func TestNewSANCheckDiscardsConnections(t *testing.T) {
 	}
 }
 
-// A client certificate that istiod takes back stays in use while the configuration names it: a review of istiod's rights may have failed for a moment.
+// TestRemovedSecretStaysInUse verifies that a client certificate that istiod
+// removes stays in use while the configuration refers to it. istiod may have
+// removed it only because an access review failed temporarily.
 func TestRemovedSecretStaysInUse(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy)
 	m.startTLSPod("spiffe://cluster.local/ns/default/sa/helloworld", true,

@@ -16,8 +16,9 @@ import (
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 )
 
-// While one Service waits for a Wasm module, it keeps its previous
-// configuration, and a policy for another port takes effect.
+// TestModuleDelaysOnlyItsService verifies that a Service keeps its previous
+// configuration while it waits for a Wasm module, and that a policy for another
+// port takes effect meanwhile.
 func TestModuleDelaysOnlyItsService(t *testing.T) {
 	module, err := os.ReadFile("filters/wasm/testdata/plugin.wasm")
 	testutil.NoError(t, err)
@@ -51,8 +52,9 @@ func TestModuleDelaysOnlyItsService(t *testing.T) {
 	}
 }
 
-// A new cluster does not delay the push. Requests for it wait for its endpoints,
-// and do not use those of a deleted cluster with the same name.
+// TestNewClusterDelaysOnlyItsRequests verifies that a new cluster does not
+// delay the push. Requests for the cluster wait for its endpoints, and do not
+// use the endpoints of a deleted cluster with the same name.
 func TestNewClusterDelaysOnlyItsRequests(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy, withoutTimeouts)
 	m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
@@ -86,8 +88,9 @@ func TestNewClusterDelaysOnlyItsRequests(t *testing.T) {
 	}
 }
 
-// istiod never reports that an extension config was deleted. If its name is used
-// again, the chain must wait for the new version instead of running the old one.
+// TestDeletedExtensionIsForgotten verifies that a chain that reuses the name of
+// a deleted extension config waits for the new version instead of running the
+// old one. istiod never reports that an extension config was deleted.
 func TestDeletedExtensionIsForgotten(t *testing.T) {
 	withScript := editHTTP(func(h *hcmv3.HttpConnectionManager) {
 		h.HttpFilters = append([]*hcmv3.HttpFilter{{Name: "ext", ConfigType: &hcmv3.HttpFilter_ConfigDiscovery{

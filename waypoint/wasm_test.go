@@ -22,7 +22,8 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
-// withPlugin adds a filter whose configuration comes by itself (ECDS), as istiod adds plugins.
+// withPlugin adds a Wasm filter whose configuration is delivered separately
+// through ECDS, as istiod does for plugins.
 func withPlugin(l *listenerv3.Listener) {
 	editHTTP(func(h *hcmv3.HttpConnectionManager) {
 		h.HttpFilters = append([]*hcmv3.HttpFilter{
@@ -36,7 +37,8 @@ func withPlugin(l *listenerv3.Listener) {
 	})(l)
 }
 
-// pushPlugin configures the plugin that withPlugin has a place for.
+// pushPlugin publishes the ECDS configuration for the filter that withPlugin
+// adds. The plugin's module is at url, and greeting is its configuration.
 func (m *testMesh) pushPlugin(url, greeting string) {
 	m.t.Helper()
 	config, err := anypb.New(wrapperspb.String(greeting))
@@ -55,8 +57,9 @@ func (m *testMesh) pushPlugin(url, greeting string) {
 	m.ads.set("ext", &corev3.TypedExtensionConfig{Name: "ext", TypedConfig: plugin})
 }
 
-// A registry that is down does not keep a new pod from serving its other Services.
-// After 30 seconds, the kubelet would restart the pod.
+// TestStartWithUnavailableRegistry verifies that a Wasm registry that is down
+// does not keep a new pod from serving its other Services. The kubelet would
+// restart the pod after 30 seconds.
 func TestStartWithUnavailableRegistry(t *testing.T) {
 	t.Parallel() // It waits for the retries.
 	modules := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -76,7 +79,9 @@ func TestStartWithUnavailableRegistry(t *testing.T) {
 	}
 }
 
-// A plugin holds from the push on that brings it, on open connections too. While its next version is being fetched the last one serves, and nothing is refused.
+// TestPluginUpdateWithoutDowntime verifies that a pushed plugin also applies to
+// open connections. While the next version is being fetched, the previous
+// version serves requests and none of them fail.
 func TestPluginUpdateWithoutDowntime(t *testing.T) {
 	module, err := os.ReadFile("filters/wasm/testdata/plugin.wasm")
 	testutil.NoError(t, err)
@@ -124,9 +129,11 @@ func TestPluginUpdateWithoutDowntime(t *testing.T) {
 	})
 }
 
-// A plugin is added to a service that is being served, and its module takes longer than istiod may for anything. Nobody is refused meanwhile.
+// TestSlowPluginDownloadKeepsServing adds a plugin to a live service, with a
+// module download that outlasts the timeouts for all resources from istiod. It
+// verifies that no request fails meanwhile.
 func TestSlowPluginDownloadKeepsServing(t *testing.T) {
-	t.Parallel() // it waits
+	t.Parallel() // mostly waits
 	module, err := os.ReadFile("filters/wasm/testdata/plugin.wasm")
 	testutil.NoError(t, err)
 	modules := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -157,7 +164,9 @@ func TestSlowPluginDownloadKeepsServing(t *testing.T) {
 	t.Error("the plugin does not come")
 }
 
-// The pull secret of a Wasm plugin's image comes with the plugin. What is kept of the configuration, and shown on the admin port, has only a name for it.
+// TestPullSecretIsRedacted verifies that the image pull secret in a Wasm
+// plugin's configuration is not stored with the xDS resource, which the admin
+// port shows. The stored resource has only a placeholder.
 func TestPullSecretIsRedacted(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy, withPlugin)
 	plugin, err := anypb.New(&wasmhttpv3.Wasm{

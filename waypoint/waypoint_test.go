@@ -26,7 +26,8 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 )
 
-// The addresses of the samples: one service with four ports, a pod behind HBONE and a plain one.
+// These are the addresses in the sample configuration. It has one service with
+// four ports, a pod behind HBONE (podV1) and a plaintext pod (podV2).
 const (
 	vip        = "10.96.244.186"
 	httpVIP    = vip + ":5000"
@@ -37,7 +38,9 @@ const (
 	podV2      = "10.244.0.3"
 )
 
-// sampleMesh runs a waypoint on what a real istiod sent: a GET-only policy, an HTTPRoute for /hello.
+// newSampleMesh returns a test mesh with configuration recorded from a real
+// istiod: a GET-only policy and an HTTPRoute for /hello. It applies each edit
+// to the main_internal listener.
 func newSampleMesh(t *testing.T, edit ...func(*listenerv3.Listener)) *testMesh {
 	m := newTestMesh(t)
 	for _, f := range []string{"cds", "eds", "lds"} {
@@ -49,7 +52,8 @@ func newSampleMesh(t *testing.T, edit ...func(*listenerv3.Listener)) *testMesh {
 	return m
 }
 
-// editMain changes listener main_internal.
+// editMainListener applies each edit to the main_internal listener and
+// publishes the result.
 func (m *testMesh) editMainListener(edit ...func(*listenerv3.Listener)) {
 	m.t.Helper()
 	m.editListener("main_internal", edit...)
@@ -68,7 +72,8 @@ func (m *testMesh) editListener(name string, edit ...func(*listenerv3.Listener))
 	m.ads.set(name, &l)
 }
 
-// withoutTimeouts removes the routes' timeouts: 100 MB take longer than 5 s under the race detector.
+// withoutTimeouts disables the timeouts of all routes in l. Transferring 100 MB
+// takes longer than their 5 seconds under the race detector.
 func withoutTimeouts(l *listenerv3.Listener) {
 	for _, c := range l.GetFilterChains() {
 		for _, f := range c.GetFilters() {
@@ -90,7 +95,7 @@ func withoutTimeouts(l *listenerv3.Listener) {
 	}
 }
 
-// withoutPolicy removes the RBAC filters.
+// withoutPolicy removes the HTTP and network RBAC filters from l.
 func withoutPolicy(l *listenerv3.Listener) {
 	for _, c := range l.GetFilterChains() {
 		var keep []*listenerv3.Filter
@@ -133,7 +138,9 @@ func (m *testMesh) startHelloPods() {
 	m.startPlainPod(podV2+":5000", helloHandler("v2"))
 }
 
-// The main job: GET passes to both versions, over HBONE and over plain TCP, everything else is refused with Envoy's words.
+// TestGetOnlyPolicy verifies the basic use case. GET requests reach both
+// versions, over HBONE and over plain TCP. All other methods are denied with
+// the same response as in Envoy.
 func TestGetOnlyPolicy(t *testing.T) {
 	m := newSampleMesh(t)
 	m.startHelloPods()
@@ -202,7 +209,9 @@ func TestHeaderAndPathSanitizing(t *testing.T) {
 	}
 }
 
-// Where a CONNECT leads nowhere the client still gets an answer, in one of Envoy's two forms.
+// TestConnectToUnknownDestination verifies that a CONNECT request without a
+// matching destination fails in one of Envoy's two ways: with status 503, or
+// with a reset after status 200.
 func TestConnectToUnknownDestination(t *testing.T) {
 	m := newSampleMesh(t)
 	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
@@ -216,7 +225,8 @@ func TestConnectToUnknownDestination(t *testing.T) {
 			t.Errorf("%s: %v", authority, err)
 		}
 	}
-	for _, authority := range []string{vip + ":1", vip + ":0"} { // sniffed first, then nothing fits
+	// These are sniffed first, and then no filter chain matches.
+	for _, authority := range []string{vip + ":1", vip + ":0"} {
 		conn, err := c.openTunnel(authority)
 		if err != nil {
 			t.Errorf("%s: %v", authority, err)
@@ -241,7 +251,9 @@ func TestConnectToUnknownDestination(t *testing.T) {
 	}
 }
 
-// A server that speaks first is heard on a TCP port, and its session is half-closed in order.
+// TestServerFirstTCP verifies that the client of a TCP port receives the
+// greeting of a server-first protocol, and that half-closes are propagated in
+// order.
 func TestServerFirstTCP(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy)
 	m.startHBONEPod(podV1, serveGreeter)
@@ -280,7 +292,8 @@ func TestServerFirstTCP(t *testing.T) {
 	}
 }
 
-// greeter speaks first, answers each line, and says bye at the client's end.
+// serveGreeter implements a server-first protocol on c. It sends a greeting,
+// replies to each line, and sends "bye" when the client closes its side.
 func serveGreeter(c net.Conn) {
 	fmt.Fprint(c, "220 who are you?\n")
 	r := bufio.NewReader(c)
@@ -295,12 +308,14 @@ func serveGreeter(c net.Conn) {
 	_ = c.Close()
 }
 
-// With a policy that only knows HTTP, istiod sends an empty ALLOW to the TCP chain: nobody may, and the backend hears nothing.
+// TestDeniedTCPNeverReachesBackend verifies that a denied TCP session opens no
+// upstream connection. For a policy with only HTTP rules, istiod gives the TCP
+// chain an empty ALLOW policy, which denies all clients.
 func TestDeniedTCPNeverReachesBackend(t *testing.T) {
 	m := newSampleMesh(t)
 	p := m.startHBONEPod(podV1, serveGreeter)
 	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	// The reset follows the 200 so closely that either may be what the client notices.
+	// The reset follows the 200 so closely that the client may see either one.
 	if conn, err := m.newClient("sleep").openTunnel(tcpVIP); err == nil {
 		if _, err := conn.Read(make([]byte, 1)); err == nil {
 			t.Error("the greeting came through")
@@ -311,7 +326,8 @@ func TestDeniedTCPNeverReachesBackend(t *testing.T) {
 	}
 }
 
-// A port without a declared protocol is HTTP for those who speak HTTP, and TCP for the rest.
+// TestSniffedPort verifies that a port without a declared protocol serves HTTP
+// clients as HTTP and all other clients as TCP.
 func TestSniffedPort(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy)
 	m.startHBONEPod(podV1, func(c net.Conn) {
@@ -358,7 +374,8 @@ type peekedConn struct {
 
 func (p *peekedConn) Read(b []byte) (int, error) { return p.r.Read(b) }
 
-// A kept-alive connection gets the new verdict with its next request.
+// TestPolicyChangeAppliesToNextRequest verifies that a changed policy applies
+// to the next request on a keep-alive connection.
 func TestPolicyChangeAppliesToNextRequest(t *testing.T) {
 	m := newSampleMesh(t)
 	m.startHelloPods()
@@ -389,12 +406,12 @@ func TestPolicyChangeAppliesToNextRequest(t *testing.T) {
 	}
 }
 
-// 100 MB in both directions, whole.
+// TestLargeBodies verifies that 100 MB bodies arrive intact in both directions.
 func TestLargeBodies(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy, withoutTimeouts)
 	size := int64(100 << 20)
 	if testing.Short() {
-		size = 16 << 20 // the largest windows four times over
+		size = 16 << 20 // four times the largest window
 	}
 	h := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodPost {
@@ -436,10 +453,10 @@ func TestLargeBodies(t *testing.T) {
 	}
 }
 
-// pattern is an endless stream that is not all the same.
+// A patternReader is an endless reader of bytes that are not all equal.
 type patternReader struct{}
 
-// patternPart is what it repeats.
+// patternBlock is the data that a patternReader repeats.
 var patternBlock = func() (b [32 << 10]byte) {
 	for i := range b {
 		b[i] = byte(i * 7)
@@ -449,7 +466,8 @@ var patternBlock = func() (b [32 << 10]byte) {
 
 func (patternReader) Read(p []byte) (int, error) { return copy(p, patternBlock[:]), nil }
 
-// A TCP session that a new policy does not allow ends; Envoy would keep it.
+// TestPolicyChangeEndsTCPSession verifies that an open TCP session is reset
+// when a new policy denies it. Envoy would keep the session open.
 func TestPolicyChangeEndsTCPSession(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy)
 	m.startHBONEPod(podV1, serveGreeter)
@@ -461,7 +479,7 @@ func TestPolicyChangeEndsTCPSession(t *testing.T) {
 	if line, err := r.ReadString('\n'); line != "220 who are you?\n" {
 		t.Fatalf("%q %v", line, err)
 	}
-	m.ads.loadFile("config/testdata/lds.json") // the policy is back
+	m.ads.loadFile("config/testdata/lds.json") // restores the policy
 	ended := make(chan error, 1)
 	go func() { _, err := r.ReadByte(); ended <- err }()
 	select {

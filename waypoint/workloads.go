@@ -13,12 +13,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient/wds"
 )
 
-// workloads finds the workload behind an address and says it in telemetry's words. A workload's *telemetry.Peer is made once and is
-// the same pointer for as long as the workload does not change: metrics use it as a key.
+// A peerResolver finds the workload for an address or endpoint and describes it
+// as a [telemetry.Peer]. It returns the same pointer for as long as the
+// workload is unchanged, because metrics use the pointer as a key.
 type peerResolver struct {
 	table           *wds.Table
 	peersByWorkload sync.Map // *wds.Workload -> *telemetry.Peer
-	// parsed has what istiod and other proxies said in words: hbone.Told -> *telemetry.Peer. It is emptied when workloads change.
+	// peersByMetadata caches the peers parsed from istiod's endpoint metadata
+	// and from other proxies' baggage headers. It maps [hbone.PeerInfo] to
+	// *telemetry.Peer, and is cleared whenever the workloads change.
 	peersByMetadata sync.Map
 }
 
@@ -36,7 +39,8 @@ func (t *peerResolver) peerByAddr(a netip.Addr) *telemetry.Peer {
 	peer, _ := t.peersByWorkload.LoadOrStore(w, &telemetry.Peer{
 		Namespace: w.Namespace, Cluster: w.ClusterID,
 		CanonicalService: w.CanonicalName, CanonicalRevision: w.CanonicalRevision,
-		// Workload discovery knows no app and version labels; Istio takes the canonical ones.
+		// Workload discovery has no app and version labels, so Istio uses the
+		// canonical name and revision.
 		App: w.CanonicalName, Version: w.CanonicalRevision,
 		Workload: w.WorkloadName, Type: w.WorkloadType.String(), Name: w.Name,
 		Identity: w.Identity(), Region: w.Region, Zone: w.Zone,
@@ -44,8 +48,13 @@ func (t *peerResolver) peerByAddr(a netip.Addr) *telemetry.Peer {
 	return peer.(*telemetry.Peer)
 }
 
-// of finds the workload of an endpoint: by its address, unless that is a gateway's into another network; else by what the proxy there told,
-// or istiod beside the address.
+// peerForEndpoint returns the workload behind ep, or nil if it is unknown. It
+// tries these sources in order:
+//   - The endpoint's address, unless it belongs to a gateway into another
+//     network.
+//   - The baggage in info, which the endpoint's proxy returned. info may be
+//     nil.
+//   - The workload metadata that istiod sent with the endpoint.
 func (t *peerResolver) peerForEndpoint(ep *compiled.Endpoint, info *hbone.PeerInfo) *telemetry.Peer {
 	if !ep.ViaNetworkGateway {
 		if peer := t.peerByAddr(ep.Address.Addr()); peer != nil {
@@ -71,7 +80,8 @@ func (t *peerResolver) peerForEndpoint(ep *compiled.Endpoint, info *hbone.PeerIn
 	})
 }
 
-// told returns the same pointer for the same words.
+// loadOrParse returns the cached peer for cacheKey, and calls parse to create
+// it if necessary. Equal keys yield the same pointer.
 func (t *peerResolver) loadOrParse(cacheKey hbone.PeerInfo, parse func() *telemetry.Peer) *telemetry.Peer {
 	if peer, ok := t.peersByMetadata.Load(cacheKey); ok {
 		return peer.(*telemetry.Peer)
@@ -80,7 +90,9 @@ func (t *peerResolver) loadOrParse(cacheKey hbone.PeerInfo, parse func() *teleme
 	return peer.(*telemetry.Peer)
 }
 
-// parseWorkload reads an endpoint's metadata istio.workload.
+// parseWorkloadMetadata parses an endpoint's istio.workload metadata, which has
+// the form workload;namespace;service;revision;cluster. It returns nil if s has
+// too few fields.
 func parseWorkloadMetadata(s string) *telemetry.Peer {
 	parts := strings.Split(s, ";")
 	if len(parts) < 5 {
@@ -91,12 +103,14 @@ func parseWorkloadMetadata(s string) *telemetry.Peer {
 		Cluster: parts[4],
 	}
 	if p.CanonicalService != "" && p.CanonicalRevision == "" {
-		p.CanonicalRevision = "latest" // istiod leaves it out
+		p.CanonicalRevision = "latest" // istiod omits this default
 	}
 	return p
 }
 
-// Apply takes workloads from istiod. Peers of workloads that changed are forgotten, so that the cache follows the table.
+// Apply applies a workload update from istiod and returns the rejected
+// resources. It evicts the cached peers of changed workloads, so that the
+// caches stay consistent with the table.
 func (t *peerResolver) Apply(u *xdsclient.Update) []xdsclient.Rejection {
 	rejected := t.table.Apply(u)
 	t.peersByMetadata.Clear()

@@ -10,8 +10,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient/wds"
 )
 
-// An endpoint's workload is found by its address; a gateway into another network is not the workload; and what workload discovery does
-// not know may stand beside the address.
+// TestPeerForEndpoint verifies that an endpoint's workload is found by its
+// address, unless the address belongs to a gateway into another network. A
+// workload that is unknown to workload discovery is identified by baggage or
+// endpoint metadata.
 func TestPeerForEndpoint(t *testing.T) {
 	table := wds.NewTable("")
 	p := &peerResolver{table: table}

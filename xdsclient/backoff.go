@@ -5,14 +5,21 @@ import (
 	"time"
 )
 
-// Backoff is an exponential back-off with jitter: attempt n (from 0) waits a random time between the half and the whole of
-// Initial·2ⁿ, at most Max. Never less than the half, because istiod limits the rate of new streams; random, because all proxies
-// lose a restarted istiod at the same moment. A stream that was answered and lived for at least Max starts the count anew.
+// Backoff configures exponential backoff with jitter for reconnecting. The
+// limit for attempt n, counted from 0, is Initial·2ⁿ, capped at Max, and the
+// client waits a random time between half of that limit and the limit itself.
+//
+// The wait is at least half of the limit because istiod rate-limits new
+// streams. It is random because all proxies lose their connections at the same
+// time when istiod restarts. The count is reset after a stream that received a
+// response and lasted at least Max.
 type Backoff struct {
-	Initial time.Duration // default 500 ms
-	Max     time.Duration // default 30 s
-	// Waiting is Max for as long as no configuration has come and nobody answers at the address: a pod that waits for it serves nobody, and
-	// an address where nobody listens is no istiod that could be overwhelmed. Default 2 s.
+	Initial time.Duration // first limit; the default is 500 ms
+	Max     time.Duration // highest limit; the default is 30 s
+	// Waiting replaces Max while the client has never received a response and
+	// the control plane is unavailable. A pod without configuration serves no
+	// traffic, and fast retries cannot overload an istiod that is not running.
+	// The default is 2 seconds.
 	Waiting time.Duration
 }
 
@@ -31,13 +38,15 @@ func (b Backoff) withDefaults() Backoff {
 	return b
 }
 
-// whileWaiting is the back-off of a client that has no configuration yet.
+// beforeFirstConfig returns the backoff for a client that has not received any
+// configuration yet, which is b capped at b.Waiting.
 func (b Backoff) beforeFirstConfig() Backoff {
 	b.Max, b.Initial = b.Waiting, min(b.Initial, b.Waiting)
 	return b
 }
 
-// wait returns how long to wait before the attempt that follows n failed ones. random is in [0, 1).
+// delay returns how long to wait before the attempt that follows n failed
+// attempts. random, in [0, 1), provides the jitter.
 func (b Backoff) delay(n int, random float64) time.Duration {
 	d := b.Initial
 	for range n {
@@ -50,5 +59,5 @@ func (b Backoff) delay(n int, random float64) time.Duration {
 	return d/2 + time.Duration(random*float64(d/2))
 }
 
-// next is wait with a random number.
+// randomDelay returns the delay after n failed attempts, with random jitter.
 func (b Backoff) randomDelay(n int) time.Duration { return b.delay(n, rand.Float64()) }

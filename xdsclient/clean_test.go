@@ -10,8 +10,10 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 )
 
-// What Config.Clean takes out of a resource is known to nobody: neither the handler nor the cache, be it accepted or not. The same resource with another
-// secret is unchanged.
+// TestCleanRemovesSecrets verifies that the data that Config.Clean removes
+// reaches neither the handler nor the cache, whether the resource is accepted
+// or rejected. A resource that differs only in that data is treated as
+// unchanged.
 func TestCleanRemovesSecrets(t *testing.T) {
 	m := newStateMachine(&corev3.Node{Id: "n"}, []string{TypeCluster}, nil)
 	m.clean = func(typeURL string, value []byte) []byte {

@@ -54,14 +54,17 @@ func TestBackoffDelayRange(t *testing.T) {
 	}
 }
 
-// A thousand clients lose istiod for five minutes. Those that wait for their first configuration are back within two seconds, and those that
-// serve within thirty; neither come all at once, and the latter stay below what istiod takes in a second.
+// TestReconnectsAreSpreadAfterOutage simulates a thousand clients that lose
+// istiod for five minutes. Clients that are waiting for their first
+// configuration must reconnect within two seconds, and the others within
+// thirty. Both groups must be spread out over time, and the second must stay
+// below istiod's rate limit.
 func TestReconnectsAreSpreadAfterOutage(t *testing.T) {
 	const clients, outage = 1000, 5 * time.Minute
 	for name, c := range map[string]struct {
 		backoff                Backoff
 		latest                 time.Duration
-		maxPerSlot, slotMillis int // clients in one slot of so many milliseconds
+		maxPerSlot, slotMillis int // limit on reconnects per time slot
 	}{
 		"waiting": {Backoff{}.withDefaults().beforeFirstConfig(), 2 * time.Second, 200, 100},
 		"serving": {Backoff{}.withDefaults(), 30 * time.Second, 100, 1000},
@@ -85,7 +88,8 @@ func TestReconnectsAreSpreadAfterOutage(t *testing.T) {
 	}
 }
 
-// TestErrorDetailIsBounded: a NACK of anything can be sent.
+// TestErrorDetailIsBounded verifies that a NACK is always small enough to send
+// and is valid UTF-8, whatever the rejections contain.
 func TestErrorDetailIsBounded(t *testing.T) {
 	var many []Rejection
 	for i := range 10_000 {
@@ -104,7 +108,8 @@ func TestErrorDetailIsBounded(t *testing.T) {
 	}
 }
 
-// push makes a response with n clusters of 500 bytes.
+// clusterResponse returns a response that contains n clusters of 500 bytes
+// each.
 func clusterResponse(n int) *discoveryv3.DeltaDiscoveryResponse {
 	resp := &discoveryv3.DeltaDiscoveryResponse{TypeUrl: TypeCluster, Nonce: "n"}
 	for i := range n {
@@ -116,8 +121,10 @@ func clusterResponse(n int) *discoveryv3.DeltaDiscoveryResponse {
 	return resp
 }
 
-// TestTooMuchToTell: a client that holds more names than istiod's limit for a request says nothing of them after a reconnect. The first
-// response then is the whole truth.
+// TestOversizedInitialVersionsAreOmitted verifies that a client whose cached
+// versions would exceed istiod's request size limit omits them after a
+// reconnect. It must then treat the first response as the complete set of
+// resources.
 func TestOversizedInitialVersionsAreOmitted(t *testing.T) {
 	m := newStateMachine(&corev3.Node{Id: "n"}, []string{TypeCluster}, nil)
 	const n = 40_000
@@ -138,14 +145,15 @@ func TestOversizedInitialVersionsAreOmitted(t *testing.T) {
 	if got := len(m.typeSnapshot(TypeCluster).Entries); got != n-2 {
 		t.Errorf("%d are held", got)
 	}
-	// Only the first response.
+	// Only the first response is treated as complete.
 	if u := m.receive(clusterResponse(1)); u != nil {
 		t.Errorf("the second response removed %d", len(u.Removed))
 	}
 	m.finish(nil, time.Now())
 }
 
-// BenchmarkUnchangedPush is what a push of 10,000 clusters costs of which none changed.
+// BenchmarkUnchangedPush measures a push of 10,000 clusters, none of which has
+// changed.
 func BenchmarkUnchangedPush(b *testing.B) {
 	m := newStateMachine(&corev3.Node{Id: "n"}, []string{TypeCluster}, nil)
 	m.connect()

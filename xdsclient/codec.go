@@ -14,21 +14,27 @@ import (
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 )
 
-// received is a response whose values are parts of the memory that gRPC has read it into, until release. A waypoint of 10,000 services
-// gets all of its clusters and a listener of 45 MB whenever one is added, and nearly all of that is as it was: it is looked at where it lies, and
-// only what is new is copied ([Resource.keep]).
+// A pooledResponse is a response whose resource values point into the buffers
+// that gRPC read it into. The values are valid only until release is called.
+//
+// With 10,000 services, adding one service makes istiod resend all clusters and
+// a listener of 45 MB, almost all of it unchanged. The client therefore
+// compares the data in place and copies only the new parts; see
+// [Resource.setValue].
 type pooledResponse struct {
 	discoveryv3.DeltaDiscoveryResponse
 	free func()
 }
 
-// release gives the memory back, after which nobody may have a part of it.
+// release returns the response's buffers to the pool. No slice of them may be
+// used afterward.
 func (r *pooledResponse) release() {
 	r.Resources = nil
 	r.free()
 }
 
-// codec is gRPC's for protobufs, and knows how to read into a [received].
+// A zeroCopyCodec wraps gRPC's protobuf codec and decodes a [pooledResponse]
+// without copying its resource values.
 type zeroCopyCodec struct {
 	encoding.CodecV2
 	pool *framePool
@@ -48,7 +54,8 @@ func (c zeroCopyCodec) Unmarshal(data mem.BufferSlice, v any) error {
 	return err
 }
 
-// The fields of DeltaDiscoveryResponse, Resource and Any that are read here.
+// The field numbers of DeltaDiscoveryResponse, Resource and Any that the
+// decoder uses.
 const (
 	resourcesField = 2
 
@@ -60,9 +67,12 @@ const (
 	valueField   = 2
 )
 
-// decodeResponse decodes a response that begins with raw and ends with last. Values that are in raw as a whole stay parts of it.
+// decodeResponse decodes a response whose wire form is raw followed by last.
+// Resource values that lie entirely within raw are not copied, and point into
+// raw.
 func decodeResponse(raw, last []byte, resp *discoveryv3.DeltaDiscoveryResponse) error {
-	if len(last) > 0 { // the field that begins in one and ends in the other is copied
+	// Copy the field that spans the two buffers.
+	if len(last) > 0 {
 		n := 0
 		for size := 0; size >= 0; _, _, size = protowire.ConsumeField(raw[n:]) {
 			n += size
@@ -95,8 +105,10 @@ func decodeResponse(raw, last []byte, resp *discoveryv3.DeltaDiscoveryResponse) 
 	return nil
 }
 
-// plain decodes a resource that has nothing but a name, a version and a value. It returns false for any other, and for what is not
-// valid. Resources with the type URL of the one before share that string.
+// decodeSimpleResource decodes a resource that has only a name, a version and a
+// value into r, without copying the value. It returns false if the resource has
+// other fields or is invalid. typeURL holds the previous resource's type URL,
+// so that consecutive resources share that string.
 func decodeSimpleResource(raw []byte, r *discoveryv3.Resource, typeURL *string) bool {
 	err := forEachField(raw, func(num protowire.Number, _, v []byte) error {
 		switch {
@@ -134,7 +146,9 @@ func decodeSimpleResource(raw []byte, r *discoveryv3.Resource, typeURL *string) 
 
 var errNotSimpleResource = errors.New("not a plain resource")
 
-// fields calls f with each field of a message: all of it, and its value if that is length-delimited (never nil then).
+// forEachField calls f for each field of the serialized message raw. whole is
+// the complete field including its tag. value is the payload of a
+// length-delimited field, and is nil only for other wire types.
 func forEachField(raw []byte, f func(num protowire.Number, whole, value []byte) error) error {
 	for len(raw) > 0 {
 		num, typ, n := protowire.ConsumeTag(raw)

@@ -8,7 +8,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// FuzzDecodeResponse: the decoder for large responses takes what proto.Unmarshal takes, and makes the same of it.
+// FuzzDecodeResponse verifies that decodeResponse accepts the same inputs as
+// proto.Unmarshal and produces the same result.
 func FuzzDecodeResponse(f *testing.F) {
 	for _, r := range []*discoveryv3.DeltaDiscoveryResponse{
 		responseWithValueSizes(), responseWithValueSizes(5), responseWithValueSizes(0, 20, 3),

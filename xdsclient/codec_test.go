@@ -27,7 +27,8 @@ func responseWithValueSizes(sizes ...int) *discoveryv3.DeltaDiscoveryResponse {
 	return r
 }
 
-// Whatever proto.Unmarshal makes of a response, decodeResponse makes of it, and it refuses what proto.Unmarshal refuses.
+// TestDecodeResponseMatchesUnmarshal verifies that decodeResponse and
+// proto.Unmarshal agree on valid and corrupted responses.
 func TestDecodeResponseMatchesUnmarshal(t *testing.T) {
 	var cases [][]byte
 	for _, r := range []*discoveryv3.DeltaDiscoveryResponse{
@@ -62,7 +63,7 @@ func TestDecodeResponseMatchesUnmarshal(t *testing.T) {
 			cases = append(cases, b)
 		}
 	}
-	// A resource in two parts is merged.
+	// A field that occurs twice within a resource is merged.
 	one, err := proto.Marshal(&discoveryv3.Resource{
 		Name: "m", Resource: &anypb.Any{TypeUrl: "t", Value: bytes.Repeat([]byte("v"), 999)},
 	})
@@ -79,7 +80,7 @@ func TestDecodeResponseMatchesUnmarshal(t *testing.T) {
 	random := rand.New(rand.NewPCG(2, 2))
 	for _, raw := range cases {
 		want, got := &discoveryv3.DeltaDiscoveryResponse{}, &discoveryv3.DeltaDiscoveryResponse{}
-		k := random.IntN(len(raw) + 1) // it may have come in two pieces
+		k := random.IntN(len(raw) + 1) // split the input into two buffers
 		wantErr, err := proto.Unmarshal(raw, want), decodeResponse(raw[:k], raw[k:], got)
 		if (err == nil) != (wantErr == nil) {
 			t.Fatalf("%x: %v, proto says %v", raw[:min(len(raw), 100)], err, wantErr)

@@ -25,14 +25,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// controlPlane is go-control-plane's delta ADS server behind TLS and a token check.
+// A controlPlane is go-control-plane's delta ADS server with TLS and a token
+// check.
 type controlPlane struct {
 	cache  cache.SnapshotCache
 	nodeID string
 
 	mu       sync.Mutex
 	token    string
-	requests []string // nodes, ACKs and NACKs, in words
+	requests []string // as formatted by formatRequest
 	version  int
 }
 
@@ -43,7 +44,7 @@ func newControlPlane() *controlPlane {
 	}
 }
 
-// serve runs it; see [serve].
+// serve starts the control plane on addr. The results are those of [serveADS].
 func (cp *controlPlane) serve(t *testing.T, p *testPKI, addr string, opts ...grpc.ServerOption) (string, func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	t.Cleanup(cancel)
@@ -73,7 +74,8 @@ func (cp *controlPlane) serve(t *testing.T, p *testPKI, addr string, opts ...grp
 	return serveADS(t, p, addr, ads, opts...)
 }
 
-// set publishes clusters (with an endpoint each) and listeners.
+// setSnapshot publishes the given clusters, a ClusterLoadAssignment for each of
+// them, and the given listeners.
 func (cp *controlPlane) setSnapshot(t *testing.T, clusters []*clusterv3.Cluster, listeners ...*listenerv3.Listener) {
 	t.Helper()
 	cp.mu.Lock()
@@ -142,7 +144,8 @@ func TestUpdatesFromGoControlPlane(t *testing.T) {
 		t.Errorf("status %+v", s)
 	}
 
-	// A change of one cluster and the removal of another reach the consumer as such.
+	// The handler receives the change to one cluster and the removal of
+	// another.
 	changed := edsCluster("a")
 	changed.AltStatName = "changed"
 	cp.setSnapshot(t, []*clusterv3.Cluster{changed, edsCluster("c")}, newListener("l1"))
@@ -162,7 +165,8 @@ func TestUpdatesFromGoControlPlane(t *testing.T) {
 		t.Error("the endpoints of b are still in the cache")
 	}
 
-	// A bad listener is refused by name; the good one is in force, and the stream goes on.
+	// An invalid listener is rejected by name. The valid one is applied, and
+	// the stream stays open.
 	cp.setSnapshot(t, []*clusterv3.Cluster{changed, edsCluster("c")}, &listenerv3.Listener{Name: "l1"},
 		newListener("l3"))
 	testutil.WaitFor(t, "the NACK", func() bool {
@@ -181,7 +185,9 @@ func TestUpdatesFromGoControlPlane(t *testing.T) {
 	}
 }
 
-// TestRestart: the server goes away while the client serves on, and returns at the same address with another configuration.
+// TestReconnectAfterServerRestart verifies that the configuration stays active
+// while the server is down, and that only the changes are applied when it
+// returns at the same address.
 func TestReconnectAfterServerRestart(t *testing.T) {
 	p, cp := newTestPKI(), newControlPlane()
 	addr, stop := cp.serve(t, p, "127.0.0.1:0")
@@ -212,7 +218,9 @@ func TestReconnectAfterServerRestart(t *testing.T) {
 	}
 }
 
-// TestRecycledConnections: istiod ends connections of a certain age, here of a fifth of a second instead of half an hour.
+// TestRecycledConnectionIsNotAFailure simulates istiod's maximum connection
+// age, with 200 ms instead of 30 minutes. Reconnecting must neither reapply
+// resources nor be logged as a failure.
 func TestRecycledConnectionIsNotAFailure(t *testing.T) {
 	p, cp := newTestPKI(), newControlPlane()
 	addr, _ := cp.serve(t, p, "127.0.0.1:0", grpc.KeepaliveParams(keepalive.ServerParameters{
@@ -233,7 +241,9 @@ func TestRecycledConnectionIsNotAFailure(t *testing.T) {
 	}
 }
 
-// TestTokenAndRootsAreReadAgain: both are wrong at first, and right later, as after a rotation.
+// TestTokenAndRootsAreReloaded verifies that the client connects once an
+// initially invalid token and root certificate are replaced, as happens after a
+// rotation.
 func TestTokenAndRootsAreReloaded(t *testing.T) {
 	p, cp := newTestPKI(), newControlPlane()
 	addr, _ := cp.serve(t, p, "127.0.0.1:0")

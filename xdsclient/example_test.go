@@ -14,7 +14,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient/wds"
 )
 
-// config is the smallest useful consumer: workloads go into a table, and for each cluster the endpoints are asked for.
+// exampleHandler is a minimal Handler. It stores workloads in a table and
+// subscribes to the endpoints of each cluster.
 type exampleHandler struct {
 	client   *xdsclient.Client
 	peers    *wds.Table
@@ -38,12 +39,13 @@ func (c *exampleHandler) Apply(u *xdsclient.Update) (rejected []xdsclient.Reject
 		for name := range c.clusters {
 			names = append(names, name)
 		}
-		c.client.SetNames(xdsclient.TypeEndpoint, names...) // leaves right after the ACK
+		c.client.SetNames(xdsclient.TypeEndpoint, names...) // sent right after the ACK
 	}
 	return rejected
 }
 
-// A client that talks to istiod with a token, until interrupted.
+// This example connects to istiod with a token and runs until it is
+// interrupted.
 func Example() {
 	handler := &exampleHandler{peers: wds.NewTable("network1"), clusters: make(map[string]*clusterv3.Cluster)}
 	client, err := xdsclient.New(xdsclient.Config{
@@ -72,7 +74,7 @@ func Example() {
 		fmt.Println(err)
 		return
 	}
-	handler.client = client // before Run, which is the first to call Apply
+	handler.client = client // must be set before Run calls Apply
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()

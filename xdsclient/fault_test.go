@@ -31,7 +31,8 @@ func lockedRootCAs(mu *sync.Mutex, roots **x509.CertPool) func() (*x509.CertPool
 	}
 }
 
-// until reads requests until one is of the type and satisfies ok.
+// recvUntil reads from stream until it receives a request for typeURL that
+// satisfies ok, and returns that request.
 func recvUntil(
 	stream deltaStream, typeURL string, ok func(*discoveryv3.DeltaDiscoveryRequest) bool,
 ) (*discoveryv3.DeltaDiscoveryRequest, error) {
@@ -52,7 +53,9 @@ func hasNonce(nonce string) func(*discoveryv3.DeltaDiscoveryRequest) bool {
 
 func isInitialRequest(r *discoveryv3.DeltaDiscoveryRequest) bool { return r.GetResponseNonce() == "" }
 
-// TestGarbage: resources that are no protobufs are rejected by name; the others of the response are in force.
+// TestMalformedResourcesAreRejected verifies that resources that cannot be
+// decoded are rejected by name, and that the other resources in the response
+// are applied.
 func TestMalformedResourcesAreRejected(t *testing.T) {
 	p := newTestPKI()
 	truncated := packResource(t, "truncated", edsCluster("truncated"))
@@ -98,7 +101,9 @@ func TestMalformedResourcesAreRejected(t *testing.T) {
 	}
 }
 
-// TestRefusals: istiod refuses for a while, in every way that it knows, and then serves.
+// TestClientRetriesRejectedStreams verifies that the client keeps reconnecting
+// through each kind of error that istiod returns, and logs each distinct error
+// once.
 func TestClientRetriesRejectedStreams(t *testing.T) {
 	p := newTestPKI()
 	streamErrors := []error{
@@ -139,8 +144,9 @@ func TestClientRetriesRejectedStreams(t *testing.T) {
 	}
 }
 
-// TestSilence: the server opens the stream and says nothing. The client waits, keeps asking for what is subscribed, and can be
-// stopped (start checks that).
+// TestClientWaitsForSilentServer verifies that a client whose server accepts
+// the stream but never responds keeps waiting and still sends new
+// subscriptions. startClient checks that the client can be stopped.
 func TestClientWaitsForSilentServer(t *testing.T) {
 	p := newTestPKI()
 	subscribed := make(chan struct{})
@@ -164,14 +170,15 @@ func TestClientWaitsForSilentServer(t *testing.T) {
 	}
 }
 
-// TestDeafPort: something accepts connections and never speaks TLS. The attempt is given up after connectTimeout.
+// TestStalledTLSHandshakeTimesOut verifies that an attempt fails after
+// connectTimeout if the server accepts the connection but never starts TLS.
 func TestStalledTLSHandshakeTimesOut(t *testing.T) {
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer func() { _ = l.Close() }() // the test is over
+	defer func() { _ = l.Close() }() // the error is irrelevant during cleanup
 	c, _, _ := startClient(t, newTestPKI(), l.Addr().String(), nil)
 	testutil.WaitFor(t, "the attempt fails", func() bool { return c.Status().Failures > 0 })
 	if got := c.Status().LastError; !strings.HasPrefix(got, "Unavailable") {
@@ -179,8 +186,9 @@ func TestStalledTLSHandshakeTimesOut(t *testing.T) {
 	}
 }
 
-// TestServerThatDoesNotRead sends far more responses than the answers to them fit into the flow-control window, and reads none. If
-// the client waited for its answers to be taken, both would wait for ever.
+// TestNonReadingServerDoesNotDeadlock uses a server that never reads ACKs and
+// sends so many responses that the ACKs exceed the flow-control window. If the
+// client stopped receiving while a send was blocked, both sides would deadlock.
 func TestNonReadingServerDoesNotDeadlock(t *testing.T) {
 	p := newTestPKI()
 	const responses = 3000
@@ -208,7 +216,8 @@ func TestNonReadingServerDoesNotDeadlock(t *testing.T) {
 	}
 }
 
-// TestLargeResponse: a push may be larger than gRPC's default limit of 4 MiB.
+// TestResponseAboveDefaultGRPCLimit verifies that a push may exceed gRPC's
+// default message size limit of 4 MiB.
 func TestResponseAboveDefaultGRPCLimit(t *testing.T) {
 	p := newTestPKI()
 	large := &clusterv3.Cluster{Name: "large", AltStatName: strings.Repeat("x", 6<<20)}
@@ -240,8 +249,9 @@ func TestResponseAboveDefaultGRPCLimit(t *testing.T) {
 	}
 }
 
-// TestSubscribeConcurrently subscribes from many goroutines while responses arrive. The server must end up with exactly the names that
-// are wanted, and no request may subscribe to everything.
+// TestSubscribeConcurrently subscribes from many goroutines while responses
+// arrive. The server must end up with exactly the wanted names, and no request
+// may be a wildcard subscription.
 func TestSubscribeConcurrently(t *testing.T) {
 	p := newTestPKI()
 	const goroutines, names = 8, 20
@@ -285,7 +295,7 @@ func TestSubscribeConcurrently(t *testing.T) {
 				if i%2 == 1 {
 					c.Unsubscribe(TypeEndpoint, fmt.Sprintf("%d/%d", g, i-1))
 				}
-				_ = c.Snapshot(TypeEndpoint) // read beside
+				_ = c.Snapshot(TypeEndpoint) // a concurrent read
 			}
 		})
 	}
@@ -301,7 +311,8 @@ func TestSubscribeConcurrently(t *testing.T) {
 	})
 }
 
-// TestPlaintext: without TLS the token stays here, and that is said.
+// TestTokenIsNotSentOverPlaintext verifies that the token is not sent without
+// TLS, and that the client logs this.
 func TestTokenIsNotSentOverPlaintext(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -314,7 +325,7 @@ func TestTokenIsNotSentOverPlaintext(t *testing.T) {
 		<-s.Context().Done()
 		return nil
 	}})
-	go func() { _ = server.Serve(l) }() // ends by Stop
+	go func() { _ = server.Serve(l) }() // returns on Stop
 	defer server.Stop()
 	_, _, lines := startClient(t, &testPKI{}, l.Addr().String(), func(cfg *Config) {
 		cfg.Plaintext, cfg.RootCAs = true, nil

@@ -9,19 +9,23 @@ import (
 	"google.golang.org/grpc/mem"
 )
 
-// frames is the memory into which gRPC reads a connection's DATA frames. It keeps those of a message until all have come, which are
-// 3,000 for a listener of 45 MB. From gRPC's own pool each of them is 16 KiB of the heap, which costs page faults, and after one or
-// two such messages a garbage collection in the middle of the next.
+// A framePool is the buffer pool into which gRPC reads a connection's DATA
+// frames. gRPC holds all frames of a message until the message is complete,
+// which means 3,000 frames for a listener of 45 MB. With gRPC's own pool, each
+// frame is a 16 KiB heap allocation. That causes page faults and, after one or
+// two such messages, a garbage collection in the middle of the next one.
 //
-// Here they lie one after the other in a large block outside of the heap, in huge pages where the system has them, so that a message can
-// be read where it came. A block is used again when nothing of it is in use, and given back to the system when
-// nobody has needed it for a while. Short frames lie in a first block, which is on the heap and stays.
+// A framePool instead places frames contiguously in a large block outside the
+// Go heap, using huge pages if available, so that a message can be decoded in
+// place. A block is reused when none of its buffers is in use, and is returned
+// to the operating system after blockIdleTimeout. Short frames use a small heap
+// block, which is never released.
 type framePool struct {
 	mu           sync.Mutex
-	buffersInUse int       // parts that gRPC, or a received message, has
-	current      *memBlock // where the next part comes from
-	remaining    []byte    // what is left of it
-	atMessageEnd bool      // the last part was the end of a message
+	buffersInUse int       // held by gRPC or a pooledResponse
+	current      *memBlock // the block for the next buffer
+	remaining    []byte    // the unallocated rest of current
+	atMessageEnd bool      // the last buffer ended a message
 	heapBlock    *memBlock
 	largeBlocks  *blockList
 	trimTimer    *time.Timer
@@ -29,31 +33,42 @@ type framePool struct {
 
 const (
 	heapBlockSize = 64 << 10
-	// longFrame is what frames of a message that is longer have, all but the last: the longest that HTTP/2 allows unless one asks for more.
-	fullFrameSize  = 16 << 10
-	largeBlockSize = 128 << 20 // address space: what is not touched of it costs nothing
-	// shared is how much of a block messages may use together. The next one begins in another, so that with large messages that come one after the
-	// other two blocks take turns, each no fuller than a message.
+	// fullFrameSize is the size of all frames of a long message except the
+	// last. It is HTTP/2's default maximum frame size.
+	fullFrameSize = 16 << 10
+	// largeBlockSize is only reserved address space. Pages that are never
+	// touched use no memory.
+	largeBlockSize = 128 << 20
+	// maxSharedBytes is the amount of a block after which the next message
+	// starts in another block. Consecutive large messages thus alternate
+	// between two blocks, and each block uses no more memory than one message.
 	maxSharedBytes = 16 << 20
-	// keepBlocks is long enough for services that are added one after the other, which is when large messages come often.
+	// blockIdleTimeout is how long an unused large block is kept. It covers the
+	// gap between services that are added in succession, which is when large
+	// messages are frequent.
 	blockIdleTimeout = 2 * time.Second
 )
 
-// region is a block of memory that parts are taken from, one after the other.
+// A memBlock is a block of memory from which buffers are allocated
+// sequentially.
 type memBlock struct {
 	memory       []byte
-	buffersInUse int // parts of it that are in use
+	buffersInUse int
 }
 
-// has tells whether a part is of this block: the capacity of both goes on to the same end.
+// contains reports whether part was allocated from b. The capacity of every
+// buffer extends to the end of its block, so it compares the addresses of the
+// last bytes.
 func (b *memBlock) contains(part []byte) bool {
 	return &part[:cap(part)][cap(part)-1] == &b.memory[len(b.memory)-1]
 }
 
-// blocks are outside of the heap.
+// A blockList holds the large blocks of a framePool, which are allocated
+// outside the Go heap.
 type blockList struct{ list []*memBlock }
 
-// release gives back those that are not in use.
+// releaseUnused unmaps the blocks that have no buffers in use and removes them
+// from the list.
 func (b *blockList) releaseUnused() {
 	b.list = slices.DeleteFunc(b.list, func(blk *memBlock) bool {
 		if blk.buffersInUse > 0 {
@@ -66,7 +81,10 @@ func (b *blockList) releaseUnused() {
 
 func newFramePool() *framePool {
 	f := &framePool{heapBlock: &memBlock{memory: make([]byte, heapBlockSize)}, largeBlocks: &blockList{}}
-	// When a connection breaks, gRPC drops what it has not handed out. Whatever has a part has the pool too, to put it back.
+	// When a connection breaks, gRPC drops undelivered buffers without
+	// returning them, so unmap the blocks once the pool is unreachable. This is
+	// safe because every holder of a buffer also references the pool in order
+	// to return the buffer.
 	runtime.AddCleanup(f, func(b *blockList) {
 		for _, blk := range b.list {
 			unmapMemory(blk.memory)
@@ -75,7 +93,9 @@ func newFramePool() *framePool {
 	return f
 }
 
-// Get implements mem.BufferPool. The part's capacity goes on to the end of its block, which only together and has use, and is never 0.
+// Get implements mem.BufferPool. The capacity of the returned buffer is never 0
+// and extends to the end of its block. Only contiguousPrefix and
+// memBlock.contains rely on that extra capacity.
 func (f *framePool) Get(n int) *[]byte {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -93,7 +113,8 @@ func (f *framePool) Get(n int) *[]byte {
 
 func (f *framePool) switchTo(b *memBlock) { f.current, f.remaining = b, b.memory }
 
-// unused returns a large block of which nothing is in use, with room for n bytes.
+// unusedLargeBlock returns a large block that has no buffers in use and can
+// hold n bytes. It maps a new block if necessary. The caller must hold f.mu.
 func (f *framePool) unusedLargeBlock(n int) *memBlock {
 	for _, b := range f.largeBlocks.list {
 		if b.buffersInUse == 0 && n < len(b.memory) {
@@ -113,8 +134,13 @@ func (f *framePool) allocate(n int) *[]byte {
 	return &part
 }
 
-// read returns a message where it came, which is good until free is called, once. Frames that do not lie behind the first ones are copied
-// into last: those after the end of a block, and a short one, for which gRPC has taken memory elsewhere.
+// readMessage returns the bytes of message, in place as far as possible. b is
+// the contiguous prefix of the message, and last is a copy of any remaining
+// frames. The result is valid until the caller calls free, which it must do
+// exactly once.
+//
+// Frames are not contiguous if the message crosses the end of a block, or if
+// gRPC allocated a short final frame outside the pool.
 func (f *framePool) readMessage(message mem.BufferSlice) (b, last []byte, free func()) {
 	message.Ref()
 	b, rest := contiguousPrefix(message)
@@ -129,7 +155,8 @@ func (f *framePool) readMessage(message mem.BufferSlice) (b, last []byte, free f
 	return b, last, message.Free
 }
 
-// behind is Get for n bytes that follow b, and nil if something else has come there.
+// allocateAfter allocates the n bytes that directly follow b in the current
+// block. It returns nil if those bytes are not available.
 func (f *framePool) allocateAfter(b []byte, n int) *[]byte {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -139,7 +166,8 @@ func (f *framePool) allocateAfter(b []byte, n int) *[]byte {
 	return f.allocate(n)
 }
 
-// together returns what lies in one piece from the beginning of a message, and the buffers that do not.
+// contiguousPrefix returns the longest prefix of message that is contiguous in
+// memory, and the remaining buffers.
 func contiguousPrefix(message mem.BufferSlice) (b []byte, rest mem.BufferSlice) {
 	for i, buffer := range message {
 		part := buffer.ReadOnlyData()
@@ -155,7 +183,8 @@ func contiguousPrefix(message mem.BufferSlice) (b []byte, rest mem.BufferSlice) 
 	return b, nil
 }
 
-// follows tells whether b begins where a ends, in the same block.
+// isAdjacent reports whether b starts exactly where a ends, within the same
+// block.
 func isAdjacent(a, b []byte) bool {
 	return len(b) > 0 && cap(a) >= len(a)+len(b) && &a[:len(a)+1][len(a)] == &b[0]
 }
@@ -180,7 +209,8 @@ func (f *framePool) Put(part *[]byte) {
 	}
 }
 
-// later trims when nobody has needed a block for a while.
+// scheduleTrim arranges for trim to run after blockIdleTimeout, replacing any
+// earlier schedule. The caller must hold f.mu.
 func (f *framePool) scheduleTrim() {
 	if f.trimTimer == nil {
 		f.trimTimer = time.AfterFunc(blockIdleTimeout, f.trim)
@@ -189,12 +219,15 @@ func (f *framePool) scheduleTrim() {
 	}
 }
 
-// trim gives the large blocks back of which nothing is in use.
+// trim returns the large blocks that have no buffers in use to the operating
+// system.
 func (f *framePool) trim() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.current != nil && f.current != f.heapBlock && f.current.buffersInUse == 0 {
-		f.current, f.remaining = f.heapBlock, nil // what is left of the first is not known while parts of it are out
+		// Leave remaining empty, because the free space of the heap block is
+		// unknown while some of its buffers are in use.
+		f.current, f.remaining = f.heapBlock, nil
 	}
 	f.largeBlocks.releaseUnused()
 }

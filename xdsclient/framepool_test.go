@@ -15,7 +15,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// Parts that are out at the same time do not overlap, whatever their sizes, and the next message gets the same memory.
+// TestFramePoolBuffersDoNotOverlap verifies that buffers of any size that are
+// in use at the same time do not overlap, and that the next message reuses the
+// same memory.
 func TestFramePoolBuffersDoNotOverlap(t *testing.T) {
 	f := newFramePool()
 	for round := range 3 {
@@ -35,7 +37,7 @@ func TestFramePoolBuffersDoNotOverlap(t *testing.T) {
 		if n := len(f.largeBlocks.list); n > 170/(maxSharedBytes>>20)+1 {
 			t.Fatalf("round %d: %d blocks for 170 MB", round, n)
 		}
-		f.trim() // while all are out
+		f.trim() // all buffers are still in use
 		for i, p := range parts {
 			if (*p)[0] != byte(i) || (*p)[len(*p)-1] != byte(i) {
 				t.Fatalf("round %d: part %d was overwritten", round, i)
@@ -52,7 +54,9 @@ func TestFramePoolBuffersDoNotOverlap(t *testing.T) {
 	}
 }
 
-// Services are added one after the other: each push begins before the last one has been dealt with, and none costs new memory.
+// TestBackToBackMessagesReuseBlocks simulates services that are added in quick
+// succession, so that each push starts before the previous one has been
+// processed. No push may need additional memory.
 func TestBackToBackMessagesReuseBlocks(t *testing.T) {
 	f := newFramePool()
 	var before []*[]byte
@@ -75,10 +79,12 @@ func TestBackToBackMessagesReuseBlocks(t *testing.T) {
 	}
 }
 
-// A message is read where its frames lie. What does not lie behind them comes as a second piece, and all is given back.
+// TestMessagesAreReadInPlace verifies that contiguous frames are read without
+// copying, that the remaining frames are returned as a second slice, and that
+// all buffers are released.
 func TestMessagesAreReadInPlace(t *testing.T) {
 	frame := func(f *framePool, what, n int) mem.Buffer {
-		if n <= 1<<10 { // gRPC does the same
+		if n <= 1<<10 { // gRPC also bypasses the pool here
 			b := make([]byte, n)
 			fillBytes(b, byte(what))
 			return mem.SliceBuffer(b)
@@ -89,10 +95,10 @@ func TestMessagesAreReadInPlace(t *testing.T) {
 	}
 	for _, c := range []struct {
 		what   string
-		before int // of another message, still in use
+		before int // bytes in use by an earlier message
 		sizes  []int
-		after  int // of the next message
-		last   int // how much is copied
+		after  int // bytes allocated for the next message
+		last   int // expected number of copied bytes
 	}{
 		{what: "long", sizes: []int{fullFrameSize, fullFrameSize, 5000}, after: fullFrameSize},
 		{what: "short", sizes: []int{300}},
@@ -142,7 +148,9 @@ func fillBytes(b []byte, with byte) {
 	}
 }
 
-// What is in force stays as it came when the memory that it came through is used for other messages, and given back.
+// TestCachedResourcesSurviveBufferReuse verifies that accepted resources are
+// unaffected when the buffers that they arrived in are reused for other
+// messages or released.
 func TestCachedResourcesSurviveBufferReuse(t *testing.T) {
 	values := make([][]byte, 4)
 	for i := range values {
@@ -153,7 +161,8 @@ func TestCachedResourcesSurviveBufferReuse(t *testing.T) {
 			return err
 		}
 		for i, v := range values {
-			// Two are long enough to be kept by their fields.
+			// Two of the three listeners are large enough to be stored as
+			// separate fields.
 			r := &discoveryv3.DeltaDiscoveryResponse{TypeUrl: TypeListener, Nonce: string(rune('a' + i))}
 			for name, value := range map[string][]byte{"whole": v, "half": v[:len(v)/2], "short": v[:100]} {
 				l := newListener(name + string(rune('a'+i)))
@@ -186,11 +195,12 @@ func TestCachedResourcesSurviveBufferReuse(t *testing.T) {
 	}
 }
 
-// Configurations of so many services come one after the other, each before the one before it has been taken.
+// BenchmarkFramePoolPushes measures back-to-back pushes for various numbers of
+// services. Each push arrives before the previous one has been processed.
 func BenchmarkFramePoolPushes(b *testing.B) {
 	for _, n := range []int{100, 1000, 10000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
-			f, size := newFramePool(), n*4300 // bytes: what istiod sends of a service
+			f, size := newFramePool(), n*4300 // istiod sends about 4,300 bytes per service
 			message := func() (m mem.BufferSlice) {
 				for left := size; left > 0; left -= fullFrameSize {
 					m = append(m, mem.NewBuffer(f.Get(min(left, fullFrameSize)), f))

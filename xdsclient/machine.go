@@ -9,33 +9,35 @@ import (
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 )
 
-// machine is the delta xDS client as a state machine: no I/O, no clock, no goroutine, no lock. Its inputs are method calls,
-// its outputs are the requests that ready returns and the updates that receive returns.
+// A stateMachine implements the client side of the delta xDS protocol without
+// I/O, clocks, goroutines or locks. Its inputs are method calls. Its outputs
+// are the requests that takeRequests returns and the updates that receive
+// returns.
 //
-//	            connect ──────────────┐
-//	                                  ▼
-//	names, unsubscribe ──────► [ subscriptions ] ── ready ──► requests to send, in order
-//	                                  ▲
+//	connect, setNames, unsubscribe ──► [ subscriptions ] ── takeRequests ──► requests
+//	                                           ▲
 //	response ── receive ──► Update ── finish(rejections)
 //
-// Between receive and finish the machine is busy with that response and ready returns nothing, so that the ACK leaves before
-// the subscriptions that Apply made. All methods must be called under one lock, or from one goroutine.
+// Between receive and finish, takeRequests returns nothing, so that the ACK is
+// sent before any subscriptions that Apply made. All methods must be called
+// under one lock or from one goroutine.
 type stateMachine struct {
 	node            *corev3.Node
 	subsByType      map[string]*subscription
-	subsInPushOrder []*subscription // of types, by rank: the order of requests
+	subsInPushOrder []*subscription // also the order of requests
 
-	streamOpen  bool // a stream is open
-	nodeSent    bool // on this stream; only its first request carries the node
+	streamOpen  bool
+	nodeSent    bool // only a stream's first request has the node
 	pendingAcks []*discoveryv3.DeltaDiscoveryRequest
 	inflight    *inflightResponse
 	clean       func(typeURL string, value []byte) []byte // Config.Clean
 
-	warnings []string // what a log should say of the last inputs
+	warnings []string // messages for the Client to log
 }
 
-// newMachine returns a machine that subscribes to all resources of the types in wildcard, and keeps only the SHA-256 of
-// resources whose types are in digestOnly.
+// newStateMachine returns a state machine that subscribes to all resources of
+// the types in wildcard. For the types in digestOnly it stores only the SHA-256
+// digest of each resource.
 func newStateMachine(node *corev3.Node, wildcard, digestOnly []string) *stateMachine {
 	m := &stateMachine{node: node, subsByType: make(map[string]*subscription)}
 	for _, url := range wildcard {
@@ -47,7 +49,8 @@ func newStateMachine(node *corev3.Node, wildcard, digestOnly []string) *stateMac
 	return m
 }
 
-// subscription returns the type's state, new if need be.
+// getOrCreateSubscription returns the subscription for typeURL, and creates it
+// if necessary.
 func (m *stateMachine) getOrCreateSubscription(typeURL string) *subscription {
 	s, ok := m.subsByType[typeURL]
 	if !ok {
@@ -62,7 +65,8 @@ func (m *stateMachine) getOrCreateSubscription(typeURL string) *subscription {
 	return s
 }
 
-// connect begins a new stream, on which everything has to be asked for again.
+// connect resets the per-stream state for a new stream, on which all
+// subscriptions must be requested again.
 func (m *stateMachine) connect() {
 	m.streamOpen, m.nodeSent, m.pendingAcks = true, false, nil
 	for _, s := range m.subsInPushOrder {
@@ -70,13 +74,16 @@ func (m *stateMachine) connect() {
 	}
 }
 
-// disconnect ends the stream. What is held stays in force.
+// disconnect records that the stream has ended. The cached resources remain
+// active.
 func (m *stateMachine) disconnect() {
 	m.streamOpen, m.pendingAcks = false, nil
 }
 
-// ready takes the requests that are to be sent now: first the answers to responses, in their order, then at most one request
-// per type for what changed in its subscription (two where a name was dropped and wanted again, see subscription.requests).
+// takeRequests returns the requests to send now and marks them as sent. The
+// ACKs and NACKs are first, in the order of their responses. They are followed
+// by one request for each type whose subscription has changed, or two if a name
+// was unsubscribed and subscribed again; see subscription.takeRequests.
 func (m *stateMachine) takeRequests() []*discoveryv3.DeltaDiscoveryRequest {
 	if !m.streamOpen || m.inflight != nil {
 		return nil
@@ -92,7 +99,7 @@ func (m *stateMachine) takeRequests() []*discoveryv3.DeltaDiscoveryRequest {
 	return out
 }
 
-// setNames makes names the whole subscription of a type.
+// setNames replaces the set of subscribed names for typeURL with names.
 func (m *stateMachine) setNames(typeURL string, names []string) {
 	s := m.namedSubscription(typeURL)
 	keep := make(map[string]bool, len(names))
@@ -107,7 +114,7 @@ func (m *stateMachine) setNames(typeURL string, names []string) {
 	}
 }
 
-// subscribe adds names to the subscription of a type.
+// subscribe adds names to the subscription for typeURL.
 func (m *stateMachine) subscribe(typeURL string, names []string) {
 	s := m.namedSubscription(typeURL)
 	for _, n := range names {
@@ -115,7 +122,7 @@ func (m *stateMachine) subscribe(typeURL string, names []string) {
 	}
 }
 
-// unsubscribe takes names from the subscription of a type.
+// unsubscribe removes names from the subscription for typeURL.
 func (m *stateMachine) unsubscribe(typeURL string, names []string) {
 	s := m.namedSubscription(typeURL)
 	for _, n := range names {
@@ -123,8 +130,9 @@ func (m *stateMachine) unsubscribe(typeURL string, names []string) {
 	}
 }
 
-// add subscribes one name, unless it is one that the protocol gives another meaning: names come from configuration, and a cluster
-// called "*" must not subscribe to the endpoints of the whole mesh.
+// addName subscribes s to name, unless the protocol treats name as a wildcard.
+// Names are taken from the configuration, and a cluster named "*" must not
+// subscribe the client to the endpoints of the whole mesh.
 func (m *stateMachine) addName(s *subscription, name string) {
 	if name == "" || name == "*" {
 		m.warnf("%s: cannot subscribe to the resource name %q, which is the wildcard in delta xDS",
@@ -134,7 +142,8 @@ func (m *stateMachine) addName(s *subscription, name string) {
 	s.add(name)
 }
 
-// named returns the state of a type that is subscribed by name. Naming resources of a wildcard type is a mistake in the program.
+// namedSubscription returns the subscription for a type that is subscribed to
+// by name. It panics for a wildcard type, because that is a programming error.
 func (m *stateMachine) namedSubscription(typeURL string) *subscription {
 	s := m.getOrCreateSubscription(typeURL)
 	if s.wildcard {

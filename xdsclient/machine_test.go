@@ -19,8 +19,10 @@ import (
 
 var updateGolden = flag.Bool("update", false, "rewrite the expected output in testdata")
 
-// TestMachine walks the state machine through testdata/*.txt. In such a file, a line that begins with "> " is an input,
-// the indented lines after it are what the machine did, and everything else is prose. See testdata/README.txt for the inputs.
+// TestStateMachineScripts runs the scripts in testdata/*.txt against the state
+// machine. In a script, a line that starts with "> " is an input, the indented
+// lines after it are the expected output, and all other lines are commentary.
+// See testdata/README.txt for the inputs.
 func TestStateMachineScripts(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) < 2 {
@@ -46,7 +48,8 @@ func TestStateMachineScripts(t *testing.T) {
 	}
 }
 
-// replay returns the text with the output lines written anew.
+// replayScript runs the inputs in the script text and returns the script with
+// its output lines regenerated.
 func replayScript(t *testing.T, text string) string {
 	w := &scriptRunner{
 		t: t, machine: newStateMachine(&corev3.Node{Id: "waypoint"}, []string{TypeCluster, TypeListener, TypeWorkload},
@@ -63,7 +66,7 @@ func replayScript(t *testing.T, text string) string {
 				out.WriteString("  " + o + "\n")
 			}
 			w.out = nil
-		case strings.HasPrefix(line, "  "): // former output
+		case strings.HasPrefix(line, "  "): // skip the old output
 		default:
 			out.WriteString(line)
 		}
@@ -82,7 +85,9 @@ func (w *scriptRunner) printf(format string, args ...any) {
 	w.out = append(w.out, strings.Split(fmt.Sprintf(format, args...), "\n")...)
 }
 
-// run executes one input. A leading "+" holds back the flush, so that several inputs go out together.
+// runCommand executes one script input and prints the resulting requests. A
+// leading "+" defers the requests, so that those of several inputs are sent
+// together.
 func (w *scriptRunner) runCommand(command string) {
 	command, hold := strings.CutPrefix(command, "+")
 	words := strings.Fields(command)
@@ -103,7 +108,7 @@ func (w *scriptRunner) runCommand(command string) {
 		w.printUpdate(w.machine.receive(parseScriptResponse(w.t, args)))
 	case "accept":
 		var unapplied []Rejection
-		if len(args) > 0 { // all but a part
+		if len(args) > 0 { // the arguments name an unapplied part
 			unapplied = []Rejection{{Name: args[0], Field: args[1], Reason: strings.Join(args[2:], " ")}}
 		}
 		w.machine.finish(nil, w.now, unapplied...)
@@ -131,8 +136,14 @@ func (w *scriptRunner) runCommand(command string) {
 	}
 }
 
-// response reads "CDS nonce=1 a=bytes b=bytes@version -c": resources a and b, c removed. Odd ones: "a!" has no body, "a~x" has
-// a body of another type, "a^x" a ttl, "a%x" a resource_name, "=x" no name.
+// parseScriptResponse builds a response from script arguments such as "CDS
+// nonce=1 a=bytes b=bytes@version -c", which update the resources a and b and
+// remove c. The following forms produce malformed resources:
+//   - "a!" has no body
+//   - "a~x" has a body of another type
+//   - "a^x" has a ttl
+//   - "a%x" has a resource_name
+//   - "=x" has no name
 func parseScriptResponse(t *testing.T, args []string) *discoveryv3.DeltaDiscoveryResponse {
 	url := typeURLFor(t, args[0])
 	resp := &discoveryv3.DeltaDiscoveryResponse{TypeUrl: url, SystemVersionInfo: "push"}

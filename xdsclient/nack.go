@@ -10,16 +10,20 @@ import (
 )
 
 const (
-	// maxReason bounds what is said of one field: a reason that quotes a whole resource helps nobody.
+	// maxReasonBytes limits the reason given for one rejected field in a NACK.
+	// A reason that quotes a whole resource is not useful.
 	maxReasonBytes = 512
-	// maxDetail bounds a NACK. istiod reads requests of up to 4 MiB; a quarter of it names some thousands of resources, and a
-	// larger request would end the stream, again and again.
+	// maxErrorDetailBytes limits the size of a NACK's message. istiod accepts
+	// requests of up to 4 MiB and would close the stream on every larger one. A
+	// quarter of that is enough to name thousands of resources.
 	maxErrorDetailBytes = 1 << 20
 )
 
-// errorDetail returns the error_detail of a NACK: Envoy's sentence (for listeners and clusters; the same form for the others),
-// then every rejected resource with field and reason. The code is INTERNAL as from Envoy: istiod turns it into the err label
-// of pilot_xds_*_reject.
+// errorDetail returns the error_detail for a NACK. The message starts with the
+// phrase that Envoy uses for listeners and clusters, adapted for other types,
+// and then lists each rejected resource with its field and reason. The code is
+// INTERNAL, as in Envoy, because istiod uses it as the err label of
+// pilot_xds_*_reject.
 func errorDetail(typeURL string, rejected []Rejection) *rpcstatus.Status {
 	noun, separator := ShortType(typeURL), ", "
 	if i := pushOrderIndex(typeURL); i < len(pushOrder) {
@@ -32,7 +36,8 @@ func errorDetail(typeURL string, rejected []Rejection) *rpcstatus.Status {
 			b.WriteString(separator)
 		}
 		r.Reason = truncate(r.Reason, maxReasonBytes)
-		text := strings.ToValidUTF8(r.String(), "\uFFFD") // a protobuf string must be UTF-8, or the NACK could not be sent
+		// A protobuf string must be valid UTF-8, or the NACK could not be sent.
+		text := strings.ToValidUTF8(r.String(), "\uFFFD")
 		if b.Len()+len(text) > maxErrorDetailBytes {
 			fmt.Fprintf(&b, "and %d more", len(rejected)-i)
 			break
@@ -42,7 +47,8 @@ func errorDetail(typeURL string, rejected []Rejection) *rpcstatus.Status {
 	return &rpcstatus.Status{Code: int32(codes.Internal), Message: b.String()}
 }
 
-// truncate cuts s to at most n bytes, between two characters, and marks the cut.
+// truncate shortens s to at most n bytes at a character boundary. It appends an
+// ellipsis if it removed anything.
 func truncate(s string, n int) string {
 	if len(s) <= n {
 		return s

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 )
 
-// The type URLs that a waypoint sees on its stream.
+// The type URLs of the resources that a waypoint receives.
 const (
 	TypeCluster         = "type.googleapis.com/envoy.config.cluster.v3.Cluster"
 	TypeEndpoint        = "type.googleapis.com/envoy.config.endpoint.v3.ClusterLoadAssignment"
@@ -20,9 +20,13 @@ const (
 	TypeWorkload        = "type.googleapis.com/istio.workload.Workload"
 )
 
-// pushOrder is the order in which istiod pushes; ours follows it so that a listener never precedes its clusters. Types that are not
-// in the list come last. noun is what an error message calls the resource (cluster and listener are Envoy's words, which tools
-// and people search for), separator what stands between two of them.
+// pushOrder lists the resource types in the order in which istiod pushes them.
+// The client requests them in the same order, so that a listener never precedes
+// its clusters, and requests unlisted types last.
+//
+// noun is the type's name in a NACK message; "cluster" and "listener" are
+// Envoy's words, which tools and operators search for. separator is placed
+// between two rejections in that message.
 var pushOrder = []struct{ url, short, noun, separator string }{
 	{TypeCluster, "CDS", "cluster", ", "},
 	{TypeEndpoint, "EDS", "endpoint", ", "},
@@ -33,7 +37,8 @@ var pushOrder = []struct{ url, short, noun, separator string }{
 	{TypeWorkload, "WDS", "workload", ", "},
 }
 
-// ShortType returns the common abbreviation of a type URL ("CDS"), or the last part of its message name.
+// ShortType returns the common abbreviation for a type URL, such as "CDS". For
+// an unknown type it returns the last component of the message name.
 func ShortType(typeURL string) string {
 	for _, t := range pushOrder {
 		if t.url == typeURL {
@@ -43,7 +48,8 @@ func ShortType(typeURL string) string {
 	return typeURL[strings.LastIndexAny(typeURL, "./")+1:]
 }
 
-// rank returns a type's place in a push.
+// pushOrderIndex returns the position of typeURL in pushOrder, or
+// len(pushOrder) if it is not listed.
 func pushOrderIndex(typeURL string) int {
 	for i, t := range pushOrder {
 		if t.url == typeURL {
@@ -53,29 +59,38 @@ func pushOrderIndex(typeURL string) int {
 	return len(pushOrder)
 }
 
-// A Resource is one xDS resource as it was received. It is immutable and may be shared between goroutines.
+// A Resource is one xDS resource as it was received. It is immutable and safe
+// for concurrent use.
 type Resource struct {
 	TypeURL string
-	Name    string // the name on the wire (Resource.name), which is the key
-	Version string // empty from istiod, except for workloads
-	// Value is the serialised message, byte for byte as received, unless it is in Fields. Nil for types that are kept as a digest only
-	// ([Config].DigestOnly), except within Apply.
+	// Name is the name that was sent with the resource (Resource.name). It is
+	// the cache key.
+	Name    string
+	Version string // istiod sets this only for workloads
+	// Value is the serialized message exactly as it was received. It is nil if
+	// the message is stored in Fields. For the types in [Config.DigestOnly], it
+	// is available only during Apply.
 	Value []byte
-	// Fields has a message of 1 MiB and more instead of Value: all of its fields one after the other, each serialised. One that was in the
-	// version before is the same memory as there, so that whoever has kept that version need not read it to see that it is the same.
+	// Fields is used instead of Value for a message of 1 MiB or more. It holds
+	// the message's serialized top-level fields in order. A field that is
+	// unchanged from the previous version usually shares that version's memory,
+	// so a caller that kept the previous version can detect unchanged fields
+	// without reading them.
 	//
-	// Nobody may modify the bytes of either: they belong to all versions that have them, and live as long as any of these.
+	// Callers must not modify the bytes of Value or Fields. They may be shared
+	// by several versions and live as long as any of those.
 	Fields  [][]byte
-	backing backingBlock // of Fields
+	backing backingBlock // the allocation that Fields points into
 }
 
-// Any returns the resource as an Any: what a config dump echoes.
+// Any returns the resource as a protobuf Any, for example for a config dump.
 func (r *Resource) Any() *anypb.Any {
 	return &anypb.Any{TypeUrl: r.TypeURL, Value: r.Bytes()}
 }
 
-// Message decodes the resource into a new message of its Go type. It decodes anew at each call and keeps nothing, so that the
-// cache holds bytes only. The type must be linked into the program.
+// Message decodes the resource into a new message of its Go type, which must be
+// linked into the binary. It decodes on every call and does not cache the
+// result, so that the cache holds only bytes.
 func (r *Resource) Message() (proto.Message, error) {
 	m, err := r.Any().UnmarshalNew()
 	if err != nil {
@@ -84,8 +99,9 @@ func (r *Resource) Message() (proto.Message, error) {
 	return m, nil
 }
 
-// Reject returns a rejection of this resource. field is the path within the resource, in the names of the protobuf
-// (filter_chains[0].filters), or empty if the resource as a whole is meant; reason says what is wrong and what to do.
+// Reject returns a [Rejection] for r. field is the path of the invalid field in
+// protobuf names, such as "filter_chains[0].filters", or "" if the whole
+// resource is invalid. reason should describe the problem and how to fix it.
 func (r *Resource) Reject(field, reason string) Rejection {
 	return Rejection{Name: r.Name, Field: field, Reason: reason}
 }
@@ -94,14 +110,15 @@ func messageName(typeURL string) protoreflect.FullName {
 	return (&anypb.Any{TypeUrl: typeURL}).MessageName()
 }
 
-// A Rejection says that a resource is not put in force, and why. All of it goes into the NACK.
+// A Rejection reports that a resource was not applied, and why. All of its
+// fields are included in the NACK.
 type Rejection struct {
-	Name   string // of the resource
-	Field  string // path of the offending field; may be empty
+	Name   string // the resource's name
+	Field  string // path of the invalid field; may be empty
 	Reason string
 }
 
-// String returns "name: field: reason".
+// String returns "name: field: reason", or "name: reason" if Field is empty.
 func (r Rejection) String() string {
 	if r.Field == "" {
 		return r.Name + ": " + r.Reason
@@ -109,40 +126,51 @@ func (r Rejection) String() string {
 	return r.Name + ": " + r.Field + ": " + r.Reason
 }
 
-// why is String without the name.
+// details returns the result of String without the leading resource name.
 func (r Rejection) details() string {
 	return strings.TrimPrefix(r.String(), r.Name+": ")
 }
 
-// An Update is what one response changed.
+// An Update describes the changes in one xDS response.
 type Update struct {
 	TypeURL string
-	// Changed holds the resources that are new or whose bytes differ from those in force, in the server's order.
+	// Changed holds the resources that are new or whose bytes differ from the
+	// accepted version, in the server's order.
 	Changed []*Resource
-	// Removed holds the names that were in force and are no more. No name is both changed and removed.
+	// Removed holds the names of previously accepted resources that have been
+	// removed. A name never appears in both Changed and Removed.
 	Removed []string
-	// First says that it is the first response of this type in the life of the client. Only then both lists may be empty.
+	// First reports whether this is the first response of this type in the
+	// lifetime of the client. Only such an update can have both Changed and
+	// Removed empty.
 	First bool
-	// SystemVersion is the response's system_version_info, istiod's name for the push; informational.
+	// SystemVersion is the response's system_version_info, which is istiod's
+	// name for the push. It is informational only.
 	SystemVersion string
 }
 
-// A Handler is the consumer of the resources.
+// A Handler validates and applies the resources that a [Client] receives.
 type Handler interface {
-	// Apply validates an update and puts what is good in force before it returns. What it rejects keeps its last good version.
-	// A removal cannot be rejected. A resource may be rejected for several fields; a rejection that names no resource of the
-	// update changes nothing in the cache but still makes the answer a NACK.
+	// Apply validates an update, activates its valid resources before
+	// returning, and returns a rejection for each problem. A rejected resource
+	// keeps its last good version. A removal cannot be rejected. A resource may
+	// be rejected for several fields. A rejection that names no resource in the
+	// update does not affect the cache, but still causes a NACK.
 	//
-	// Apply is never called twice at a time. While it runs, no response is read. It may call the Client's methods; the cache
-	// ([Client].Get, Snapshot) does not contain the update until Apply has returned.
+	// Apply is never called concurrently, and no further response is read while
+	// it runs. It may call the Client's methods, but [Client.Get] and
+	// [Client.Snapshot] do not reflect the update until Apply has returned.
 	Apply(*Update) []Rejection
 }
 
-// A Partial is a [Handler] that takes some resources without putting all of them in force, because one part of a large resource is no
-// reason to do without the rest.
+// A Partial is a [Handler] that can accept a resource without applying all of
+// it, so that one invalid part of a large resource does not block the rest.
 type Partial interface {
 	Handler
-	// Behind returns what of a type's resources is not in force though Apply did not reject them. It is asked before each answer about the
-	// type, be there an update or not; as long as there is something, the answer is a NACK that says so. The resources count as accepted.
+	// Behind returns the parts of the resources of typeURL that are not active
+	// even though Apply accepted the resources. The client calls it after every
+	// response of that type, whether or not the response caused an update. As
+	// long as the result is not empty, the client sends a NACK that lists those
+	// parts. The resources are still cached as accepted.
 	Behind(typeURL string) []Rejection
 }

@@ -9,20 +9,27 @@ import (
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 )
 
-// inflight is a response between receive and finish.
+// An inflightResponse holds the state of the response that is being processed,
+// between the calls to receive and finish.
 type inflightResponse struct {
 	subscription *subscription
 	response     *discoveryv3.DeltaDiscoveryResponse
 	update       *Update
-	// candidates are the resources that would enter the cache: those of the update, and the malformed ones, of which
-	// rejected says why.
+	// candidates holds the resources that finish will add to the cache: those
+	// in update, and the malformed ones. rejected holds the reasons for the
+	// malformed ones.
 	candidates []*Resource
 	rejected   []Rejection
 }
 
-// receive takes a response. It returns the update to apply, or nil if there is nothing to tell the consumer; either way finish has
-// to follow. Nothing of the response's values is kept but copies: their memory is used again after receive. A response of a type that was not
-// asked for on this stream is ignored, as Envoy does: an answer would be taken for a subscription.
+// receive starts processing resp. It returns the update for the handler to
+// apply, or nil if nothing has changed. In both cases the caller must call
+// finish afterward.
+//
+// receive copies the resource values that it keeps, because their memory is
+// reused after it returns. As in Envoy, a response of a type that was not
+// requested on this stream is ignored, because the server would treat an ACK as
+// a subscription.
 func (m *stateMachine) receive(resp *discoveryv3.DeltaDiscoveryResponse) *Update {
 	s := m.subsByType[resp.GetTypeUrl()]
 	if s == nil || !s.requested {
@@ -49,7 +56,7 @@ func (m *stateMachine) receive(resp *discoveryv3.DeltaDiscoveryResponse) *Update
 		s.stats.Bytes += uint64(len(r.GetResource().GetValue()))
 		name := r.GetName()
 		if name != "" && !s.isSubscribed(name) {
-			continue // unsubscribed while the response was under way
+			continue // unsubscribed while resp was in flight
 		}
 		if name == "" {
 			f.rejected = append(f.rejected, Rejection{
@@ -58,7 +65,7 @@ func (m *stateMachine) receive(resp *discoveryv3.DeltaDiscoveryResponse) *Update
 			continue
 		}
 		if first[name] != r {
-			continue // an exact repetition, or already rejected as ambiguous
+			continue // an identical or already rejected duplicate
 		}
 		f.classifyResource(r, ambiguous[name])
 	}
@@ -69,7 +76,7 @@ func (m *stateMachine) receive(resp *discoveryv3.DeltaDiscoveryResponse) *Update
 	alreadyRemoved := make(map[string]bool, len(removed))
 	for _, name := range removed {
 		if e := s.entries[name]; e != nil && e.accepted != nil && first[name] == nil && !alreadyRemoved[name] {
-			alreadyRemoved[name] = true // once is enough
+			alreadyRemoved[name] = true // report each removal only once
 			f.update.Removed = append(f.update.Removed, name)
 		}
 	}
@@ -87,7 +94,9 @@ func (m *stateMachine) receive(resp *discoveryv3.DeltaDiscoveryResponse) *Update
 	return f.update
 }
 
-// resource sorts one resource of the response: unchanged, changed or malformed.
+// classifyResource determines whether r is unchanged, changed or malformed, and
+// records the result in f. If ambiguous is not empty, it is the reason for
+// rejecting r's name as ambiguous.
 func (f *inflightResponse) classifyResource(r *discoveryv3.Resource, ambiguous string) {
 	s := f.subscription
 	e := s.entries[r.GetName()]
@@ -110,7 +119,8 @@ func (f *inflightResponse) classifyResource(r *discoveryv3.Resource, ambiguous s
 	case r.GetResourceName() != nil:
 		malformed("resource_name", "dynamic parameters are not supported; use name")
 	case got == nil && hasAccepted:
-		// A heartbeat: the resource is as it was.
+		// A resource without a body is a heartbeat, so the cached version
+		// remains valid.
 	case got == nil:
 		malformed("resource", "missing")
 	case got.GetTypeUrl() != s.typeURL:
@@ -118,9 +128,10 @@ func (f *inflightResponse) classifyResource(r *discoveryv3.Resource, ambiguous s
 			fmt.Sprintf("%q differs from the response's type %q", got.GetTypeUrl(), s.typeURL))
 	case hasAccepted && s.isUnchanged(e.accepted, got.GetValue()):
 		s.stats.Unchanged++
-		// Only the version may be new. A rejected version that was taken back leaves no trace.
+		// Only the version string can differ. If a rejected version has been
+		// reverted, its failure is cleared.
 		if e.accepted.Version != r.GetVersion() {
-			next := *e.accepted // others may be reading the old one
+			next := *e.accepted // copy, because Resources are immutable
 			next.Version = r.GetVersion()
 			e.accepted = &next
 		}
@@ -130,8 +141,9 @@ func (f *inflightResponse) classifyResource(r *discoveryv3.Resource, ambiguous s
 	}
 }
 
-// names returns the first resource of each name in a response, and the names that it uses in two meanings, with these. Envoy refuses
-// such a response as a whole.
+// indexResourceNames returns the first resource with each name in resp. It also
+// returns the names that resp uses ambiguously, each mapped to the reason.
+// Envoy would reject such a response entirely.
 func indexResourceNames(
 	resp *discoveryv3.DeltaDiscoveryResponse,
 ) (first map[string]*discoveryv3.Resource, ambiguous map[string]string) {
@@ -153,8 +165,10 @@ func indexResourceNames(
 	return first, ambiguous
 }
 
-// finish ends what receive began: it takes over what was not rejected and prepares the answer. now is the time of the update, behind what the
-// consumer has taken without putting it in force.
+// finish completes the response that was passed to receive. It caches the
+// resources that were not rejected, records the failures, and queues an ACK or
+// NACK. now is the time of the update. unapplied lists the parts that the
+// handler accepted but did not activate; see [Partial].
 func (m *stateMachine) finish(rejected []Rejection, now time.Time, unapplied ...Rejection) {
 	f := m.inflight
 	if f == nil {
@@ -197,13 +211,16 @@ func (m *stateMachine) finish(rejected []Rejection, now time.Time, unapplied ...
 	}
 	for _, name := range f.response.GetRemovedResources() {
 		if e := s.entries[name]; e != nil && e.accepted == nil && failures[name] == nil {
-			delete(s.entries, name) // it never was in force: the consumer need not know, the error is over
+			// The resource was never accepted, so the handler need not be
+			// notified. This only clears its failure.
+			delete(s.entries, name)
 		}
 	}
 	m.queueAckOrNack(f, rejected, unapplied, now)
 }
 
-// answer queues the ACK, or the NACK if anything was rejected or is behind.
+// queueAckOrNack queues an ACK for the response f, or a NACK if rejected or
+// unapplied is not empty, and updates the type's counters.
 func (m *stateMachine) queueAckOrNack(f *inflightResponse, rejected, unapplied []Rejection, now time.Time) {
 	s, resp := f.subscription, f.response
 	req := &discoveryv3.DeltaDiscoveryRequest{TypeUrl: s.typeURL, ResponseNonce: resp.GetNonce()}
@@ -216,8 +233,12 @@ func (m *stateMachine) queueAckOrNack(f *inflightResponse, rejected, unapplied [
 	} else {
 		req.ErrorDetail = errorDetail(s.typeURL, append(rejected, unapplied...))
 		if detail := req.ErrorDetail.GetMessage(); detail != s.stats.LastError {
-			if len(rejected) > 0 { // of what is behind the consumer knows more
-				m.warnf("%s: rejected: %s", ShortType(s.typeURL), detail) // once, though istiod sends all listeners with each push
+			// The handler has more information about unapplied parts, so only
+			// rejections are logged here.
+			if len(rejected) > 0 {
+				// Log each error once, although istiod resends all listeners
+				// with every push.
+				m.warnf("%s: rejected: %s", ShortType(s.typeURL), detail)
 			}
 			s.stats.LastError = detail
 		}
@@ -229,8 +250,10 @@ func (m *stateMachine) queueAckOrNack(f *inflightResponse, rejected, unapplied [
 	}
 }
 
-// forgetFailures drops the resources that were rejected and never accepted. The server does not know that we remember them, so it
-// would not report their removal after a reconnect; if they still exist, the first response of the stream brings them again.
+// dropNeverAccepted removes the cache entries of resources that were rejected
+// and never accepted. The server does not know that the client remembers them,
+// so it would not report their removal after a reconnect. If they still exist,
+// the first response on the new stream includes them again.
 func (s *subscription) dropNeverAccepted() {
 	for name, e := range s.entries {
 		if e.accepted == nil {
@@ -239,7 +262,8 @@ func (s *subscription) dropNeverAccepted() {
 	}
 }
 
-// stored returns what is kept of an accepted resource.
+// toCachedForm returns the form in which the accepted resource r is cached: r
+// itself, or a copy whose Value is the SHA-256 digest for a digest-only type.
 func (s *subscription) toCachedForm(r *Resource) *Resource {
 	if !s.digestOnly {
 		return r
@@ -248,7 +272,8 @@ func (s *subscription) toCachedForm(r *Resource) *Resource {
 	return &Resource{TypeURL: r.TypeURL, Name: r.Name, Version: r.Version, Value: sum[:]}
 }
 
-// sameBytes compares bytes with what is kept of the resource in force.
+// isUnchanged reports whether value is the same message as the cached resource
+// kept. For a digest-only type it compares digests.
 func (s *subscription) isUnchanged(kept *Resource, value []byte) bool {
 	if s.digestOnly {
 		sum := sha256.Sum256(value)

@@ -29,7 +29,8 @@ import (
 
 const testServerName = "istiod.istio-system.svc"
 
-// pki is a CA with one server certificate.
+// A testPKI holds a test CA's root certificate and one server certificate
+// signed by that CA.
 type testPKI struct {
 	roots      *x509.CertPool
 	serverCert tls.Certificate
@@ -44,7 +45,8 @@ func newTestPKI() *testPKI {
 
 type deltaStream = discoveryv3.AggregatedDiscoveryService_DeltaAggregatedResourcesServer
 
-// scripted is an ADS server whose delta stream is one function.
+// A scriptedServer is an ADS server that handles each delta stream by calling
+// script.
 type scriptedServer struct {
 	discoveryv3.UnimplementedAggregatedDiscoveryServiceServer
 	script func(deltaStream) error
@@ -52,8 +54,9 @@ type scriptedServer struct {
 
 func (s *scriptedServer) DeltaAggregatedResources(stream deltaStream) error { return s.script(stream) }
 
-// serve runs an ADS server with TLS on a real socket and returns its address and a function that stops it abruptly. addr may be
-// the address of a server that was stopped, or "127.0.0.1:0".
+// serveADS starts an ADS server with TLS on a real socket. It returns the
+// server's address and a function that stops the server abruptly. addr is
+// "127.0.0.1:0" or the address of a server that has been stopped.
 func serveADS(
 	t *testing.T, p *testPKI, addr string, ads discoveryv3.AggregatedDiscoveryServiceServer, opts ...grpc.ServerOption,
 ) (string, func()) {
@@ -67,7 +70,7 @@ func serveADS(
 	served := make(chan struct{})
 	go func() {
 		defer close(served)
-		_ = server.Serve(l) // it always ends with an error, which Stop causes
+		_ = server.Serve(l) // the result after Stop is irrelevant
 	}()
 	stop := func() {
 		server.Stop()
@@ -77,17 +80,20 @@ func serveADS(
 	return l.Addr().String(), stop
 }
 
-// callerMetadata returns a header of the client.
+// callerMetadata returns the comma-separated values of the gRPC metadata key
+// that the client sent.
 func callerMetadata(ctx context.Context, key string) string {
 	md, _ := metadata.FromIncomingContext(ctx)
 	return strings.Join(md.Get(key), ",")
 }
 
-// recorder is a Handler that keeps what is in force. It rejects listeners without an address, and what cannot be decoded.
+// A recordingHandler is a Handler that stores the accepted resources and logs
+// each update. It rejects resources that cannot be decoded and listeners
+// without an address.
 type recordingHandler struct {
 	mu       sync.Mutex
 	client   *Client
-	accepted map[string]map[string]proto.Message // by type and name
+	accepted map[string]map[string]proto.Message // by type URL and name
 	updates  []string
 	onApply  func(*Update)
 }
@@ -133,14 +139,17 @@ func (h *recordingHandler) Apply(u *Update) (rejected []Rejection) {
 		h.client.SetNames(TypeEndpoint, names...)
 		for name := range h.accepted[TypeEndpoint] {
 			if !slices.Contains(names, name) {
-				delete(h.accepted[TypeEndpoint], name) // the client forgets it as well, and does not say so
+				// The client also drops an unsubscribed resource, without
+				// sending an update.
+				delete(h.accepted[TypeEndpoint], name)
 			}
 		}
 	}
 	return rejected
 }
 
-// names returns what is in force of a type, as the handler knows it.
+// acceptedNames returns the sorted, space-separated names of the resources of
+// typeURL that the handler has accepted.
 func (h *recordingHandler) acceptedNames(typeURL string) string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -158,7 +167,8 @@ func (h *recordingHandler) updateLog() string {
 	return strings.Join(h.updates, "\n")
 }
 
-// start runs a client until the test ends. change may alter its Config.
+// startClient runs a client for target until the test ends. If change is
+// non-nil, it can modify the client's Config.
 func startClient(
 	t *testing.T, p *testPKI, target string, change func(*Config),
 ) (*Client, *recordingHandler, *logBuffer) {
@@ -198,7 +208,7 @@ func startClient(
 	return c, h, lines
 }
 
-// logs is a log in memory.
+// A logBuffer collects log output in memory. It is safe for concurrent use.
 type logBuffer struct {
 	mu sync.Mutex
 	b  bytes.Buffer

@@ -6,48 +6,78 @@ import (
 	"time"
 )
 
-// TypeStats counts what happened to one type. The Envoy statistic of the same meaning is in brackets.
+// TypeStats holds the counters for one resource type. Names in parentheses are
+// the equivalent Envoy statistics.
 type TypeStats struct {
-	Received  bool   // a response of the type came, at least once, good or bad
-	Attempts  uint64 // first requests and responses [update_attempt]
-	Accepted  uint64 // responses without a rejected resource or part, answered by an ACK [update_success]
-	Rejected  uint64 // responses answered by a NACK [update_rejected]
-	Unchanged uint64 // resources that came again with the bytes in force
-	Bytes     uint64 // of resources received, serialised
+	// Received reports whether any response of this type has arrived, whether
+	// it was accepted or not.
+	Received bool
+	// Attempts counts the initial requests and the responses (update_attempt).
+	Attempts uint64
+	// Accepted counts the responses that were acknowledged with an ACK, because
+	// they had no rejected resource or unapplied part (update_success).
+	Accepted uint64
+	// Rejected counts the responses that were acknowledged with a NACK
+	// (update_rejected).
+	Rejected uint64
+	// Unchanged counts the resources that were received with the same bytes as
+	// their accepted version.
+	Unchanged uint64
+	// Bytes is the total serialized size of the received resources.
+	Bytes uint64
 
-	SystemVersion string    // system_version_info of the last response that was accepted as a whole [version_text]
-	Nonce         string    // of the last response
-	LastUpdate    time.Time // when the last response was finished [update_time]; zero: never
-	LastError     string    // error_detail of the last response; empty if it was accepted
-	LastErrorTime time.Time // when a response was last rejected; zero: never
+	// SystemVersion is the system_version_info of the last response that was
+	// fully accepted (version_text).
+	SystemVersion string
+	Nonce         string // Nonce is the nonce of the last response.
+	// LastUpdate is the time at which the last response was processed
+	// (update_time). It is zero if there has been none.
+	LastUpdate time.Time
+	// LastError is the error_detail that was sent for the last response. It is
+	// empty if that response was accepted.
+	LastError string
+	// LastErrorTime is the time of the last NACK. It is zero if there has been
+	// none.
+	LastErrorTime time.Time
 }
 
-// A Failure is a rejected version of a resource; error_state in a config dump.
+// A Failure describes a rejected version of a resource. It corresponds to
+// error_state in a config dump.
 type Failure struct {
-	Resource *Resource // what was rejected
+	Resource *Resource // the rejected version
 	Time     time.Time
-	Details  string // field and reason, several joined by "; "
+	// Details lists each invalid field and the reason, separated by "; ".
+	Details string
 }
 
-// An Entry is a resource in the cache.
+// An Entry is the cached state of one resource.
 type Entry struct {
-	Name     string
-	Accepted *Resource // in force; nil if no version was ever good
-	// LastUpdated is when Accepted came into force. Receiving the same bytes again does not change it.
+	Name string
+	// Accepted is the active version of the resource, or nil if no version has
+	// been accepted.
+	Accepted *Resource
+	// LastUpdated is the time at which Accepted became active. Receiving the
+	// same bytes again does not change it.
 	LastUpdated time.Time
-	Failure     *Failure // the newest version, if it was rejected; else nil
+	// Failure describes the latest version if that version was rejected, and is
+	// nil otherwise.
+	Failure *Failure
 }
 
-// A TypeSnapshot is the state of one type at one moment. It shares the (immutable) resources with the cache.
+// A TypeSnapshot is the state of one resource type at a point in time. It
+// shares the immutable resources with the cache.
 type TypeSnapshot struct {
 	TypeURL  string
 	Wildcard bool
-	Names    []string // the names subscribed, sorted; empty for a wildcard
-	Entries  []Entry  // sorted by name
+	// Names holds the subscribed names in sorted order. It is empty for a
+	// wildcard subscription.
+	Names   []string
+	Entries []Entry // sorted by name
 	TypeStats
 }
 
-// typeSnapshot copies a type's state; the empty snapshot if the type was never subscribed.
+// typeSnapshot returns a copy of the state of typeURL. The snapshot is empty if
+// the type has never been subscribed to.
 func (m *stateMachine) typeSnapshot(typeURL string) TypeSnapshot {
 	s := m.subsByType[typeURL]
 	if s == nil {
@@ -66,7 +96,8 @@ func (m *stateMachine) typeSnapshot(typeURL string) TypeSnapshot {
 	return out
 }
 
-// failures returns the entries whose newest version was rejected, in no order.
+// failures returns the entries of typeURL whose latest version was rejected, in
+// no particular order.
 func (m *stateMachine) failures(typeURL string) (out []Entry) {
 	s := m.subsByType[typeURL]
 	if s == nil {
@@ -82,7 +113,8 @@ func (m *stateMachine) failures(typeURL string) (out []Entry) {
 	return out
 }
 
-// get returns the resource in force.
+// get returns the accepted version of the named resource, or false if there is
+// none.
 func (m *stateMachine) get(typeURL, name string) (*Resource, bool) {
 	s := m.subsByType[typeURL]
 	if s == nil || s.entries[name] == nil || s.entries[name].accepted == nil {
@@ -91,7 +123,9 @@ func (m *stateMachine) get(typeURL, name string) (*Resource, bool) {
 	return s.withoutDigest(s.entries[name].accepted), true
 }
 
-// shown is what others see of a resource that is kept: not the digest.
+// withoutDigest returns the cached resource r in the form that callers may see.
+// For a digest-only type it returns a copy without Value, which holds the
+// digest in the cache.
 func (s *subscription) withoutDigest(r *Resource) *Resource {
 	if r == nil || !s.digestOnly {
 		return r

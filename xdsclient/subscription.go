@@ -8,10 +8,14 @@ import (
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 )
 
-// subscription is all that is known of one type: what is wanted, what the server has been told, what it sent.
+// A subscription holds the state of one resource type: the names that the
+// client wants, the names that the server knows about, and the resources
+// received.
 //
-// A wanted name is in told (the server knows) or in ask (it has to be told), or in both: it was dropped and wanted again before
-// the server heard of it. drop holds the names that the server has yet to be told are no longer wanted; drop is a subset of told.
+// Each wanted name is in knownToServer, in toSubscribe, or in both. It is in
+// both if it was unsubscribed and subscribed again before the server was
+// notified. toUnsubscribe holds the names whose removal has not been sent yet,
+// and is a subset of knownToServer.
 type subscription struct {
 	typeURL    string
 	wildcard   bool
@@ -19,10 +23,12 @@ type subscription struct {
 
 	wanted map[string]bool
 
-	// The following are of the present stream.
-	requested                  bool // the type was asked for
-	gotResponse                bool // and a response came
-	versionsOmitted            bool // what we hold was too much to tell, see maxHolding
+	// The following fields describe the current stream.
+	requested   bool // the initial request has been sent
+	gotResponse bool // a response has been received
+	// versionsOmitted is true if the initial request omitted the cached
+	// versions; see maxInitialVersionsBytes.
+	versionsOmitted            bool
 	knownToServer              map[string]bool
 	toSubscribe, toUnsubscribe map[string]bool
 
@@ -30,9 +36,10 @@ type subscription struct {
 	stats   TypeStats
 }
 
-// entry is one resource: the version in force, or the last rejected one, or both.
+// A cacheEntry holds the accepted version of a resource, its latest rejected
+// version, or both.
 type cacheEntry struct {
-	accepted    *Resource // for digestOnly types its Value is the SHA-256
+	accepted    *Resource // Value is the SHA-256 if digestOnly is set
 	lastUpdated time.Time
 	failure     *Failure
 }
@@ -48,7 +55,8 @@ func newSubscription(typeURL string) *subscription {
 	}
 }
 
-// wants tells whether a resource of this name is subscribed.
+// isSubscribed reports whether the subscription includes the resource with the
+// given name.
 func (s *subscription) isSubscribed(name string) bool { return s.wildcard || s.wanted[name] }
 
 func (s *subscription) add(name string) {
@@ -59,8 +67,10 @@ func (s *subscription) add(name string) {
 	s.toSubscribe[name] = true
 }
 
-// remove forgets a name and what is held of it. If it is added again before the server was told, it stays in drop as well as in
-// ask: the server must see both, or it would have no reason to send the resource again.
+// remove unsubscribes from name and removes the resource from the cache. If the
+// name is added again before the server is notified, it is in both
+// toUnsubscribe and toSubscribe. The server must see both changes, or it would
+// not send the resource again.
 func (s *subscription) remove(name string) {
 	if !s.wanted[name] {
 		return
@@ -80,11 +90,15 @@ func (s *subscription) resetStreamState() {
 	clear(s.toUnsubscribe)
 }
 
-// requests takes what the server has to be told.
+// takeRequests returns the requests that inform the server of the changes to
+// the subscription, and marks those changes as sent. On a new stream it returns
+// the initial request.
 func (s *subscription) takeRequests() []*discoveryv3.DeltaDiscoveryRequest {
 	if !s.requested {
 		if !s.wildcard && len(s.wanted) == 0 {
-			return nil // a first request without names would subscribe to everything
+			// An initial request without names would subscribe to all
+			// resources.
+			return nil
 		}
 		return []*discoveryv3.DeltaDiscoveryRequest{s.initialRequest()}
 	}
@@ -99,7 +113,9 @@ func (s *subscription) takeRequests() []*discoveryv3.DeltaDiscoveryRequest {
 	out := []*discoveryv3.DeltaDiscoveryRequest{req}
 	for name := range s.toSubscribe {
 		if s.toUnsubscribe[name] {
-			// Within one request the two would cancel out. Dropping first, in a request of its own, makes the second one a change.
+			// In a single request, the unsubscription and the subscription
+			// would cancel out. Unsubscribe in a separate request first, so
+			// that the server sees the subscription as a change.
 			first := &discoveryv3.DeltaDiscoveryRequest{
 				TypeUrl: s.typeURL, ResourceNamesUnsubscribe: req.ResourceNamesUnsubscribe,
 			}
@@ -117,13 +133,19 @@ func (s *subscription) takeRequests() []*discoveryv3.DeltaDiscoveryRequest {
 	return out
 }
 
-// maxHolding bounds the names and versions in a first request. istiod reads requests of up to 4 MiB and would end the stream of a
-// larger one for ever; 100,000 workloads are more than that. Beyond the bound nothing is said to be held, the server sends
-// everything, and what of a wildcard type is not in its first response has vanished.
+// maxInitialVersionsBytes limits the size of initial_resource_versions in an
+// initial request. istiod accepts requests of up to 4 MiB and would close the
+// stream on every larger one; the versions of 100,000 workloads exceed that.
+//
+// Above the limit, the request lists no versions and the server sends all
+// resources. For a wildcard type, cached resources that are missing from the
+// first response are then treated as removed.
 const maxInitialVersionsBytes = 2 << 20
 
-// initialRequest is the type's first request on a stream. It says what is held, so that the server can tell what vanished
-// in the meantime, and may leave out what is unchanged. What was rejected and never accepted is not held.
+// initialRequest returns the first request for this type on a stream. The
+// request lists the versions of the accepted resources, so that the server can
+// report removals and omit unchanged resources. Resources that were never
+// accepted are not listed.
 func (s *subscription) initialRequest() *discoveryv3.DeltaDiscoveryRequest {
 	req := &discoveryv3.DeltaDiscoveryRequest{TypeUrl: s.typeURL, ResourceNamesSubscribe: sortedNames(s.wanted)}
 	versions := make(map[string]string, len(s.entries))
@@ -131,7 +153,7 @@ func (s *subscription) initialRequest() *discoveryv3.DeltaDiscoveryRequest {
 	for name, e := range s.entries {
 		if e.accepted != nil {
 			versions[name] = e.accepted.Version
-			size += len(name) + len(e.accepted.Version) + 8 // and the encoding
+			size += len(name) + len(e.accepted.Version) + 8 // 8 bytes of encoding overhead
 		}
 	}
 	s.versionsOmitted = size > maxInitialVersionsBytes
@@ -146,7 +168,8 @@ func (s *subscription) initialRequest() *discoveryv3.DeltaDiscoveryRequest {
 	return req
 }
 
-// sortedNames makes requests reproducible; map order would not be.
+// sortedNames returns the keys of set in sorted order, which makes requests
+// deterministic.
 func sortedNames[V any](set map[string]V) []string {
 	return slices.Sorted(maps.Keys(set))
 }

@@ -7,17 +7,22 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// The listener of 10,000 services has 43 MB, of which a push changes a few kilobytes. To copy all of it into new memory each time takes
-// longer than anything else about the push; so what has not changed stays where it is, and belongs to both versions.
+// The listener for 10,000 services is 43 MB, of which a push changes a few
+// kilobytes. Copying all of it would be the slowest part of processing the
+// push, so unchanged fields stay in place and are shared between versions.
 
 const (
-	// largeValue is the size from which on a message is kept by its fields.
+	// largeValueBytes is the size at or above which a message is stored as
+	// separate fields in Resource.Fields.
 	largeValueBytes = 1 << 20
-	// lookAhead is how many fields may have gone at one place before what follows is taken for new.
+	// fieldLookahead is the number of the previous version's fields that
+	// shareFields searches for a match. If that many consecutive fields were
+	// removed, the fields after them are treated as new.
 	fieldLookahead = 8
 )
 
-// Bytes returns the serialised message, which must not be modified. That of a large one is put together at each call.
+// Bytes returns the serialized message, which the caller must not modify. For a
+// message that is stored in r.Fields, each call assembles a new copy.
 func (r *Resource) Bytes() []byte {
 	if r.Fields == nil {
 		return r.Value
@@ -25,7 +30,7 @@ func (r *Resource) Bytes() []byte {
 	return bytes.Join(r.Fields, nil)
 }
 
-// Len is the length of the serialised message.
+// Len returns the length of the serialized message in bytes.
 func (r *Resource) Len() int {
 	n := len(r.Value)
 	for _, f := range r.Fields {
@@ -34,7 +39,7 @@ func (r *Resource) Len() int {
 	return n
 }
 
-// is tells whether the message is that value.
+// equalsBytes reports whether r's serialized message equals value.
 func (r *Resource) equalsBytes(value []byte) bool {
 	if r.Fields == nil {
 		return bytes.Equal(r.Value, value)
@@ -51,7 +56,9 @@ func (r *Resource) equalsBytes(value []byte) bool {
 	return true
 }
 
-// keep gives the resource its message: a copy of value, save for the fields that the version in force has as well.
+// setValue stores a copy of the serialized message value in r. For a large
+// message, the fields that are unchanged from the accepted version in cached
+// are shared instead of copied. cached may be nil.
 func (r *Resource) setValue(value []byte, cached *cacheEntry) {
 	if len(value) >= largeValueBytes {
 		if cached != nil && cached.accepted != nil {
@@ -66,13 +73,17 @@ func (r *Resource) setValue(value []byte, cached *cacheEntry) {
 	}
 }
 
-// block is the memory in which the fields of a message lie that was copied as a whole. All of it stays while one of them is in use.
+// A backingBlock describes the single allocation into which a large message was
+// copied as a whole. The entire allocation stays in memory as long as any field
+// in it is in use.
 type backingBlock struct {
 	size       int
-	holdsField []bool // for each of Fields, whether it is there
+	holdsField []bool // whether Fields[i] is in the allocation
 }
 
-// copyFields copies a message as a whole, which takes the least memory. What is no message has no fields.
+// copyFields copies value into one allocation, which uses the least memory, and
+// sets r.Fields to the fields within it. It leaves r.Fields nil if value is not
+// a valid protobuf message.
 func (r *Resource) copyFields(value []byte) {
 	var out [][]byte
 	if forEachField(bytes.Clone(value), func(_ protowire.Number, field, _ []byte) error {
@@ -83,8 +94,11 @@ func (r *Resource) copyFields(value []byte) {
 	}
 }
 
-// share takes the fields that are in old as well from there, where they mostly are in the same order, and copies each other one by itself.
-// It does nothing if the message is not valid, or if more than half of old's block would be kept for nothing.
+// shareFields sets r.Fields to the fields of value. It reuses the memory of
+// each field that old also has, assuming that the order is mostly unchanged,
+// and copies each other field separately. It leaves r unchanged if value is
+// invalid or if at least half of old's backing block would be retained without
+// being used.
 func (r *Resource) shareFields(value []byte, old *Resource) {
 	out, in := make([][]byte, 0, len(old.Fields)+1), make([]bool, 0, len(old.Fields)+1)
 	next, used := 0, 0

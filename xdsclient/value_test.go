@@ -9,7 +9,8 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// field is one of a large message: its bytes follow from what, its length is n.
+// randomField returns a serialized protobuf field whose payload is n
+// pseudorandom bytes derived from seed.
 func randomField(seed, n int) []byte {
 	b := make([]byte, n)
 	r := rand.New(rand.NewPCG(uint64(seed), 1))
@@ -19,8 +20,9 @@ func randomField(seed, n int) []byte {
 	return protowire.AppendBytes(protowire.AppendTag(nil, 3, protowire.BytesType), b)
 }
 
-// Of a large message, what the version before has as well is kept once, and neither version changes when the memory that a message came in
-// is used for others.
+// TestLargeValuesShareUnchangedFields verifies that a large message shares its
+// unchanged fields with the previous version, and that no version is affected
+// when the receive buffer is reused.
 func TestLargeValuesShareUnchangedFields(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	var parts [][]byte
@@ -30,9 +32,9 @@ func TestLargeValuesShareUnchangedFields(t *testing.T) {
 	var versions []*Resource
 	var want [][]byte
 	var last *cacheEntry
-	receiveBuffer := make([]byte, 4<<20) // where each one comes
+	receiveBuffer := make([]byte, 4<<20) // reused for every push
 	for push := range 30 {
-		if push > 0 { // one comes, one goes, one is replaced, or two change places
+		if push > 0 { // insert, delete, replace or swap fields
 			i, k := r.IntN(len(parts)), r.IntN(len(parts))
 			switch push % 4 {
 			case 0:
@@ -60,7 +62,8 @@ func TestLargeValuesShareUnchangedFields(t *testing.T) {
 					copied += len(f)
 				}
 			}
-			// Where two change places, what follows the first is out of step, until those that it is compared with are met again.
+			// After a swap, the fields that follow the first one are misaligned
+			// and are copied until the comparison finds a match again.
 			if copied > 80_000 && push%4 != 3 {
 				t.Errorf("push %d: %d bytes are copied", push, copied)
 			}
@@ -72,7 +75,8 @@ func TestLargeValuesShareUnchangedFields(t *testing.T) {
 			t.Errorf("version %d is not what came", i)
 		}
 	}
-	// When less than half of what came at first is left, all is copied anew, so that no more than that is kept for nothing.
+	// If less than half of the original allocation is still in use, the whole
+	// message is copied, which limits the wasted memory.
 	rest := bytes.Join(append(slices.Clone(parts[:len(parts)*2/5]), randomField(9999, 2<<20)), nil)
 	res := &Resource{}
 	if res.setValue(rest, last); !res.equalsBytes(rest) || &res.Fields[0][0] == &last.accepted.Fields[0][0] ||
@@ -85,7 +89,9 @@ func TestLargeValuesShareUnchangedFields(t *testing.T) {
 	}
 }
 
-// What is no message is kept as it came, for whoever refuses it to see; and so is a small one.
+// TestSmallAndInvalidValuesAreCopied verifies that small values, and large ones
+// that are not valid protobuf, are copied into Value unchanged. The handler
+// needs to see an invalid value in order to reject it.
 func TestSmallAndInvalidValuesAreCopied(t *testing.T) {
 	for _, value := range [][]byte{bytes.Repeat([]byte{0xff}, largeValueBytes), randomField(1, 100), {}} {
 		want := bytes.Clone(value)

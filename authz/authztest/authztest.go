@@ -1,10 +1,12 @@
-// Package authztest tries Istio's AuthorizationPolicy in go test, with the tables of cases that waypoint authz test takes.
+// Package authztest tests Istio AuthorizationPolicy objects under go test. It
+// uses the same tables of test cases as the command "waypoint authz test".
 //
-//	func TestPolicies(t *testing.T) {
+//	func TestLBPoliciesDistributeByWeight(t *testing.T) {
 //		authztest.Run(t, "policies/", "cases.yaml")
 //	}
 //
-// A table says who asks for what, and what is to come of it:
+// Each case in a table specifies a client, its requests and the expected
+// decision:
 //
 //	defaults: {for: Service/shop/cart, host: cart}
 //	cases:
@@ -14,7 +16,7 @@
 //	  expect: allow
 //	  by: shop/read
 //
-// docs/guides/test-policies.md of this module explains its fields.
+// The fields are documented in docs/guides/test-policies.md in this module.
 package authztest
 
 import (
@@ -25,11 +27,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/policytest"
 )
 
-// Run tries each case of a table against the policies of a folder, or of one file, as a subtest with the case's name. One that comes out otherwise
-// fails, with the request, the difference and the nearest reason. Which rules no case hits is in the test's log (go test -v).
+// Run evaluates each case in the file table against the policies in dir, which
+// may be a directory or a single file. Each case runs as a subtest with the
+// case's name. A case with an unexpected result fails and reports the request,
+// the difference and the closest reason. Run logs the rules that no case
+// covers; use go test -v to see them.
 //
-// Policies or a table with a mistake in them, and a table without cases, end the test at once. Paths are relative to the test's package, as always in
-// go test.
+// Run stops the test immediately if the policies or the table are invalid, or
+// if the table has no cases. As usual in go test, paths are relative to the
+// directory of the test's package.
 func Run(t *testing.T, dir, table string) {
 	t.Helper()
 	text, err := os.ReadFile(table)

@@ -17,7 +17,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil/testpki"
 )
 
-// A server that only namespace web may ask.
+// This example shows a server that only clients in the namespace web may call.
 func Example() {
 	files := fstest.MapFS{"policies/check.yaml": {Data: []byte(`
 apiVersion: security.istio.io/v1
@@ -33,7 +33,7 @@ spec:
 		fmt.Println(err)
 		return
 	}
-	ca := testpki.NewCA("test") // in place of the mesh's
+	ca := testpki.NewCA("test") // substitutes for the mesh's CA
 	guard := grpcauthz.Options{Log: slog.New(slog.DiscardHandler)}
 	server := grpc.NewServer(
 		grpc.Creds(credentials.NewTLS(ca.ServerConfig())),

@@ -1,24 +1,32 @@
-// Package grpcauthz guards a gRPC server with Istio's AuthorizationPolicy, as a waypoint before it would.
+// Package grpcauthz enforces Istio AuthorizationPolicy objects in a gRPC
+// server, as a waypoint in front of the server would.
 //
 //	policies, err := policyfile.Watch("policies/")
-//	…
+//	...
 //	server := grpc.NewServer(
 //		grpc.Creds(credentials.NewTLS(config)),
 //		grpc.ChainUnaryInterceptor(grpcauthz.UnaryServerInterceptor(policies)),
 //		grpc.ChainStreamInterceptor(grpcauthz.StreamServerInterceptor(policies)),
 //	)
 //
-// Both interceptors are needed: gRPC gives each kind of call to one of them only. A stream is decided about when it opens.
+// Install both interceptors, because gRPC passes each kind of call to only one
+// of them. A stream is authorized once, when it is opened.
 //
-// # What a call is to policy
+// # How policies see a call
 //
-// An HTTP request, as on the wire: method POST, path /package.Service/Method, the host that the client dialled, and its metadata as headers. The client's
-// identity is the one SPIFFE ID in the certificate that crypto/tls has verified, and its address that of the connection.
+// Policies see a call as the HTTP request that carries it. The method is POST,
+// the path is /package.Service/Method, the host is the one that the client
+// dialed, and the headers are the call's metadata. The client's identity is the
+// single SPIFFE ID in the certificate that crypto/tls has verified. The
+// client's address is the remote address of the connection.
 //
-// # What fails closed
+// # Failing closed
 //
-// As in package httpauthz: a server without policies refuses all, a client without an identity may be anybody, and a CUSTOM policy that matches refuses. The
-// client gets codes.PermissionDenied with "RBAC: access denied"; the reason is logged.
+// The interceptors fail closed in the same cases as package httpauthz. A server
+// without policies denies all calls. A client without an identity is treated as
+// if it could have any identity. A call that matches a CUSTOM policy is denied.
+// The client receives codes.PermissionDenied with the message "RBAC: access
+// denied", and the reason is logged.
 package grpcauthz
 
 import (
@@ -43,39 +51,54 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 )
 
-// Source has the policies that hold now. An [authz.Chain] is one that never changes; a watcher of package policyfile is one that follows its files. Current
-// is called for each call, by many goroutines at once.
+// A Source provides the currently active policies. An [authz.Chain] is a Source
+// that never changes, and a Watcher from package policyfile is one that reloads
+// its files. Current is called for every gRPC call and must be safe for
+// concurrent use.
 type Source interface {
 	Current() authz.Chain
 }
 
-// Options say how to read calls. The zero value is for a server that clients reach directly. Copies may be used by any number of goroutines at once, and
-// so must the functions.
+// Options configure how calls are interpreted. The zero value is suitable for a
+// server that clients connect to directly. An Options value and its copies are
+// safe for concurrent use, and the functions in it must be as well.
 type Options struct {
-	// Port is the one that policies know this server by, if it is not the one that clients connect to: that of its Service.
+	// Port is the destination port that policies see, such as the port of the
+	// server's Service. If it is zero, policies see the port that the client
+	// connected to.
 	Port uint16
-	// Identity says who the client is: a SPIFFE ID, or "" for nobody. An error refuses the call. Default: the certificate that crypto/tls has verified. It
-	// is needed where another library verifies certificates, as go-spiffe does.
+	// Identity returns the client's SPIFFE ID, or "" if the client has none. If
+	// it returns an error, the call is denied. If Identity is nil, the ID is
+	// taken from the certificate that crypto/tls has verified. Set Identity if
+	// another library, such as go-spiffe, verifies certificates.
 	Identity func(context.Context) (string, error)
-	// Claims are those of the call's token, which the program has verified; nil for no token. An error refuses the call. Default: no call has a token.
+	// Claims returns the claims of the call's token, which the application must
+	// have verified, or nil if the call has no token. If it returns an error,
+	// the call is denied. If Claims is nil, calls are treated as having no
+	// token.
 	Claims func(context.Context) (map[string]any, error)
-	// Log is told each refusal: a record "request denied" at level Info with the method, host, source, policy and reason. It quotes the call. Default:
-	// slog.Default. An allowed call that dry-run policies would deny is logged as
-	// "request would be denied by a dry-run policy".
+	// Log receives a "request denied" record at level Info for each denied
+	// call, with the method, host, source, policy and reason. The record quotes
+	// data from the call. An allowed call that dry-run policies would deny is
+	// logged as "request would be denied by a dry-run policy". If Log is nil,
+	// [slog.Default] is used.
 	Log *slog.Logger
 }
 
-// UnaryServerInterceptor lets pass the unary calls that the policies allow, with zero [Options].
+// UnaryServerInterceptor returns an interceptor that denies unary calls that
+// the policies from source do not allow. It uses the zero [Options].
 func UnaryServerInterceptor(source Source) grpc.UnaryServerInterceptor {
 	return Options{}.UnaryServerInterceptor(source)
 }
 
-// StreamServerInterceptor lets pass the streams that the policies allow, with zero [Options].
+// StreamServerInterceptor returns an interceptor that denies streams that the
+// policies from source do not allow. It uses the zero [Options].
 func StreamServerInterceptor(source Source) grpc.StreamServerInterceptor {
 	return Options{}.StreamServerInterceptor(source)
 }
 
-// UnaryServerInterceptor lets pass the unary calls that the policies allow.
+// UnaryServerInterceptor returns an interceptor that denies unary calls that
+// the policies from source do not allow.
 func (o Options) UnaryServerInterceptor(source Source) grpc.UnaryServerInterceptor {
 	return func(ctx context.Context, request any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 		if err := o.authorize(ctx, source, info.FullMethod); err != nil {
@@ -85,7 +108,8 @@ func (o Options) UnaryServerInterceptor(source Source) grpc.UnaryServerIntercept
 	}
 }
 
-// StreamServerInterceptor lets pass the streams that the policies allow.
+// StreamServerInterceptor returns an interceptor that denies streams that the
+// policies from source do not allow.
 func (o Options) StreamServerInterceptor(source Source) grpc.StreamServerInterceptor {
 	return func(server any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
 		if err := o.authorize(stream.Context(), source, info.FullMethod); err != nil {
@@ -95,13 +119,21 @@ func (o Options) StreamServerInterceptor(source Source) grpc.StreamServerInterce
 	}
 }
 
-// Request is a call as policies see it, to decide or to explain with. The context is that of a server's handler or interceptor, and method is its
-// FullMethod. An error says why the call has no certain meaning, or what went wrong in Identity or Claims: it is to be refused then.
+// Request converts a gRPC call to an [authz.Request], which can be passed to
+// Decide or Explain. The context must be that of a server handler or
+// interceptor, and method is the call's FullMethod.
+//
+// Request returns an error if the call is ambiguous or if Options.Identity or
+// Options.Claims fails. The caller must then deny the call.
 func (o Options) Request(ctx context.Context, method string) (*authz.Request, error) {
-	if !strings.HasPrefix(method, "/") { // gRPC takes it as if it had one, and a rule about the path would not
+	// gRPC serves a method without a leading slash as if it had one, but a rule
+	// on the path would not match it.
+	if !strings.HasPrefix(method, "/") {
 		return nil, errors.New("the gRPC method does not start with a slash")
 	}
-	// No service has such a name. A handler of unknown services may pass the call on to a server that reads another one out of it.
+	// Reject methods that normalization would change. No service has such a
+	// name, but an unknown-service handler may forward the call to a server
+	// that interprets it as a different method.
 	if normal, _, ok := pathnorm.Normalize(method, pathnorm.DecodeAndMergeSlashes); !ok || normal != method ||
 		strings.ContainsAny(method, "?#%;") {
 		return nil, fmt.Errorf("ambiguous gRPC method %q: another server could interpret it as a different method",
@@ -156,7 +188,8 @@ func (o Options) Request(ctx context.Context, method string) (*authz.Request, er
 	return r, nil
 }
 
-// decide returns the error that a refused client gets.
+// authorize evaluates the policies for a call and logs any denial. It returns
+// nil if the call is allowed, and otherwise the error to send to the client.
 func (o *Options) authorize(ctx context.Context, source Source, method string) error {
 	r, err := o.Request(ctx, method)
 	verdict := guard.Decision{}
@@ -200,7 +233,8 @@ func (o *Options) authorize(ctx context.Context, source Source, method string) e
 	return status.Error(codes.PermissionDenied, guard.DeniedMessage)
 }
 
-// address is that of a TCP connection; any other is not known.
+// toAddrPort returns the IP address and port of a. It returns the zero value,
+// which policies treat as unknown, if a is not a TCP address.
 func toAddrPort(a net.Addr) netip.AddrPort {
 	if a == nil {
 		return netip.AddrPort{}
@@ -212,10 +246,12 @@ func toAddrPort(a net.Addr) netip.AddrPort {
 	return netip.AddrPortFrom(at.Addr().Unmap(), at.Port())
 }
 
-// headers are metadata, which has names in lower case, and binary values decoded.
+// metadataHeaders presents gRPC metadata as request headers. Metadata names are
+// already lowercase. gRPC has decoded the binary values, so Header encodes them
+// again.
 type metadataHeaders metadata.MD
 
-// Header implements authz.Headers.
+// Header implements [authz.Headers].
 func (h metadataHeaders) Header(name string, i int) (string, bool) {
 	lines := h[name]
 	if i >= len(lines) {

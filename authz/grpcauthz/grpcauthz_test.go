@@ -44,7 +44,8 @@ func loadPolicy(t *testing.T, spec string) authz.Chain {
 	return chain
 }
 
-// logged is a log that can be read while a server writes it.
+// A syncLogBuffer is a log destination that a test can read while a server
+// writes to it.
 type syncLogBuffer struct {
 	mu   sync.Mutex
 	text strings.Builder
@@ -62,7 +63,8 @@ func (l *syncLogBuffer) String() string {
 	return l.text.String()
 }
 
-// serve starts a health service with guards, and returns its address.
+// startServer starts a health service with both interceptors and returns its
+// address.
 func startServer(t *testing.T, creds credentials.TransportCredentials, source grpcauthz.Source, log io.Writer) string {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -91,7 +93,9 @@ func dial(t *testing.T, address string, creds credentials.TransportCredentials) 
 	return conn
 }
 
-// Both kinds of call are decided by method, identity and metadata, and the client is not told why.
+// TestUnaryAndStreamCallsAreAuthorized verifies that both kinds of calls are
+// authorized by method, identity and metadata, and that the client does not
+// learn the reason for a denial.
 func TestUnaryAndStreamCallsAreAuthorized(t *testing.T) {
 	ca := testpki.NewCA("test")
 	chain := loadPolicy(t, `{rules: [
@@ -132,7 +136,8 @@ func TestUnaryAndStreamCallsAreAuthorized(t *testing.T) {
 	}
 }
 
-// The log names who was refused.
+// TestDenialLogNamesClient verifies that the log record of a denial contains
+// the client's identity and address.
 func TestDenialLogNamesClient(t *testing.T) {
 	ca := testpki.NewCA("test")
 	var log syncLogBuffer
@@ -146,7 +151,8 @@ func TestDenialLogNamesClient(t *testing.T) {
 	}
 }
 
-// Without TLS a client may be anybody, and without policies a server is closed.
+// TestFailsClosed verifies that a client without TLS is treated as if it could
+// have any identity, and that a server without policies denies all calls.
 func TestFailsClosed(t *testing.T) {
 	for _, c := range []struct {
 		name   string
@@ -177,8 +183,10 @@ func TestFailsClosed(t *testing.T) {
 	}
 }
 
-// gRPC serves a method without the slash at its start as if it had one, and a handler of unknown services may pass on what the next server reads as another
-// method. A DENY of its path must not be dodged so.
+// TestAlternateMethodSpellingsAreDenied verifies that a client cannot evade a
+// DENY by spelling the method differently. gRPC serves a method without a
+// leading slash as if it had one, and an unknown-service handler may forward a
+// name that the next server interprets as a different method.
 func TestAlternateMethodSpellingsAreDenied(t *testing.T) {
 	conn := dial(t, startServer(t, insecure.NewCredentials(),
 		loadPolicy(t, `{action: DENY, rules: [{to: [{operation: {paths: [/grpc.health.v1.Health/Check]}}]}]}`),

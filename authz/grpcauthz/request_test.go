@@ -27,7 +27,8 @@ import (
 
 const cartAddMethod = "/shop.Cart/Add"
 
-// from is the context of a call from a client, with metadata as names and values in turn.
+// incomingContext returns the server-side context of a call from client. The
+// lines are alternating metadata names and values.
 func incomingContext(client *peer.Peer, lines ...string) context.Context {
 	ctx := metadata.NewIncomingContext(context.Background(),
 		metadata.Pairs(append([]string{":authority", "shop.example:443"}, lines...)...))
@@ -37,7 +38,8 @@ func incomingContext(client *peer.Peer, lines ...string) context.Context {
 	return ctx
 }
 
-// tcp is a client of 10.0.0.1 that has connected to port 8443, with the state of its TLS if it has any.
+// tcpPeer returns a client at 10.0.0.1 that is connected to port 8443. It uses
+// TLS if state is non-nil.
 func tcpPeer(state *tls.ConnectionState) *peer.Peer {
 	p := &peer.Peer{
 		Addr:      &net.TCPAddr{IP: net.ParseIP("10.0.0.1"), Port: 4000},
@@ -49,7 +51,8 @@ func tcpPeer(state *tls.ConnectionState) *peer.Peer {
 	return p
 }
 
-// What policies see of a call.
+// TestRequestAttributes verifies the attributes that Options.Request derives
+// from a call.
 func TestRequestAttributes(t *testing.T) {
 	claims := func(context.Context) (map[string]any, error) { return map[string]any{"iss": "me"}, nil }
 	r, err := grpcauthz.Options{
@@ -82,7 +85,8 @@ func TestRequestAttributes(t *testing.T) {
 		t.Error("no claims")
 	}
 
-	// What is not known stays empty, so that policy about it fails closed.
+	// Unknown attributes stay unset, so that policies that test them fail
+	// closed.
 	for name, client := range map[string]*peer.Peer{
 		"nobody": nil, "no addresses": {}, "a Unix socket": {
 			Addr: &net.UnixAddr{Name: "@", Net: "unix"}, LocalAddr: &net.UnixAddr{Name: "/s", Net: "unix"},
@@ -100,7 +104,9 @@ func TestRequestAttributes(t *testing.T) {
 	}
 }
 
-// gRPC takes a method without its slash for the same one, and a rule about the path would not.
+// TestMethodWithoutSlashIsRejected verifies that a method without a leading
+// slash is an error. gRPC treats it as the same method, but a rule on the path
+// would not match it.
 func TestMethodWithoutSlashIsRejected(t *testing.T) {
 	if r, err := (grpcauthz.Options{}).Request(incomingContext(tcpPeer(nil)), cartAddMethod[1:]); err == nil ||
 		err.Error() != "the gRPC method does not start with a slash" {
@@ -108,7 +114,9 @@ func TestMethodWithoutSlashIsRejected(t *testing.T) {
 	}
 }
 
-// Calls that have no certain meaning, and programs that fail to say who calls, are refused; the log says why, and the client does not hear it.
+// TestInvalidCallsAreDeniedBeforeEvaluation verifies that a call is denied if
+// it is ambiguous or if the Identity or Claims function fails. The reason is
+// logged but not sent to the client.
 func TestInvalidCallsAreDeniedBeforeEvaluation(t *testing.T) {
 	failed := errors.New("the directory is down")
 	identity := func(id string, err error) func(context.Context) (string, error) {
@@ -125,7 +133,7 @@ func TestInvalidCallsAreDeniedBeforeEvaluation(t *testing.T) {
 		name       string
 		o          grpcauthz.Options
 		ctx        context.Context
-		wantReason string // "" for a call that policy lets pass
+		wantReason string // empty if the call is allowed
 	}{
 		{name: "a good one", ctx: incomingContext(tcpPeer(nil))},
 		{name: "no host", ctx: context.Background(), wantReason: "must have exactly one host"},
@@ -174,7 +182,7 @@ func TestInvalidCallsAreDeniedBeforeEvaluation(t *testing.T) {
 			_, err := c.o.UnaryServerInterceptor(loadPolicy(t, `{rules: [{}]}`))(c.ctx, nil,
 				&grpc.UnaryServerInfo{FullMethod: cartAddMethod}, func(context.Context, any) (any, error) {
 					served = true
-					return nil, nil //nolint:nilnil // nobody looks at it
+					return nil, nil //nolint:nilnil // the response is not used
 				})
 			if served != (c.wantReason == "") || served != (err == nil) {
 				t.Fatalf("served: %t, %v", served, err)
@@ -188,7 +196,9 @@ func TestInvalidCallsAreDeniedBeforeEvaluation(t *testing.T) {
 	}
 }
 
-// A refusal names host and client, and says what may have been forgotten.
+// TestDenialLogContents verifies that the log record of a denial names the host
+// and the client, and suggests Options.Identity if the certificate was not
+// verified.
 func TestDenialLogContents(t *testing.T) {
 	var log bytes.Buffer
 	before := slog.Default()
@@ -219,7 +229,8 @@ func TestDenialLogContents(t *testing.T) {
 	}
 }
 
-// The log does not point to Options.Identity where that is not what is missing.
+// TestIdentityHintOnlyWhenRelevant verifies that the log does not suggest
+// Options.Identity if setting it would not help.
 func TestIdentityHintOnlyWhenRelevant(t *testing.T) {
 	unverified := &tls.ConnectionState{PeerCertificates: []*x509.Certificate{{}}}
 	for name, c := range map[string]struct {

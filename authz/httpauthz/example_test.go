@@ -21,7 +21,8 @@ spec:
   - to: [{operation: {methods: [GET], paths: ["/cart/*"]}}]
 `)}}
 
-// A server that answers what the policies allow.
+// This example shows a server that serves only the requests that the policies
+// allow.
 func ExampleMiddleware() {
 	policies, err := policyfile.Options{FS: policyFiles}.Load("policies")
 	if err != nil {
@@ -30,7 +31,7 @@ func ExampleMiddleware() {
 	}
 	mux := http.NewServeMux()
 	mux.HandleFunc("/cart/", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "two apples") })
-	handler := httpauthz.Middleware(mux, policies) // for http.ListenAndServeTLS
+	handler := httpauthz.Middleware(mux, policies) // pass this to http.ListenAndServeTLS
 
 	for _, method := range []string{"GET", "POST"} {
 		w := httptest.NewRecorder()
@@ -42,7 +43,7 @@ func ExampleMiddleware() {
 	// POST 403 RBAC: access denied
 }
 
-// The reason of a refusal is for the log.
+// This example logs the reason for a denial.
 func ExampleOptions_Middleware() {
 	policies, err := policyfile.Options{FS: policyFiles}.Load("policies")
 	if err != nil {
@@ -62,7 +63,8 @@ func ExampleOptions_Middleware() {
 	// reason="no ALLOW policy matched: closest rule is shop/read rules[0]: method is \"POST\", expected \"GET\""
 }
 
-// The adapter alone, to find out why.
+// This example converts a request without using the middleware, in order to
+// explain the decision.
 func ExampleOptions_Request() {
 	policies, err := policyfile.Options{FS: policyFiles}.Load("policies")
 	if err != nil {

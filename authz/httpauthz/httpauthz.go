@@ -1,33 +1,57 @@
-// Package httpauthz guards a net/http server with Istio's AuthorizationPolicy, as a waypoint before it would.
+// Package httpauthz enforces Istio AuthorizationPolicy objects in a net/http
+// server, as a waypoint in front of the server would.
 //
 //	policies, err := policyfile.Watch("policies/")
-//	…
+//	...
 //	handler := httpauthz.Middleware(mux, policies)
 //
-// [Middleware] is for servers that are reached directly: who the client is comes from its TLS certificate. [Options] says more: proxies whose
-// x-forwarded-for counts, the claims of a token that the program has verified, where the client's identity comes from otherwise.
-// [Options.Request] is the adapter alone: a request as policies see it, to decide or to explain with.
+// [Middleware] is for servers that clients connect to directly. It takes the
+// client's identity from its TLS certificate. Use [Options] to trust
+// x-forwarded-for from certain proxies, to supply the claims of a token that
+// your application has verified, or to obtain the identity in another way.
+// [Options.Request] only converts an HTTP request to an [authz.Request], which
+// you can pass to Decide or Explain yourself.
 //
-// # What a request is to policy
+// # How policies see a request
 //
-// The path is normalised as the mesh does (package pathnorm), and the next handler gets it so. It may still read it in several ways: escaped or decoded,
-// cleaned, with slashes merged, decoded twice. A DENY goes by all of them, in every spelling: one of /café holds for /caf%C3%A9, one of /admin for /admin/
-// and for /x%2F..%2Fadmin. An ALLOW goes by the path as the mesh has it, and a reading that leads elsewhere, as /a%2Fb to /a/b, has to be allowed, too. A mesh
-// decides by its one reading, and may let /a%2Fadmin pass where /a/admin is denied.
+// The path is normalized as in the mesh (see package pathnorm), and the next
+// handler receives the normalized path. The handler may still interpret that
+// path in several ways: escaped or decoded, cleaned, with merged slashes, or
+// decoded twice.
 //
-// An offer to go on in a protocol that has requests of its own (Upgrade: h2c) does not reach the next handler: the request is answered over HTTP/1.1.
+// A DENY policy matches all of these interpretations in every spelling. For
+// example, a DENY of /café applies to /caf%C3%A9, and a DENY of /admin applies
+// to /admin/ and /x%2F..%2Fadmin. An ALLOW policy matches the normalized path.
+// If an interpretation resolves to a different path, as /a%2Fb does to /a/b,
+// that path must be allowed as well. This is stricter than a mesh, which
+// evaluates only one interpretation and may allow /a%2Fadmin although /a/admin
+// is denied.
 //
-// The host is [http.Request.Host]. Identity is the one SPIFFE ID in the certificate that crypto/tls has verified; no header is believed about it. The
-// address is that of the connection, unless a proxy named in Options.TrustedProxies says another one. The port is the one that the client has connected
-// to.
+// An offer to upgrade to a protocol that carries further requests, such as
+// "Upgrade: h2c", is removed before the request reaches the next handler. The
+// request is then served over HTTP/1.1.
 //
-// # What fails closed
+// The host is [http.Request.Host]. The client's identity is the single SPIFFE
+// ID in the certificate that crypto/tls has verified; no header is trusted for
+// it. The client's address is the remote address of the connection, unless a
+// proxy listed in Options.TrustedProxies reports a different one. The port is
+// the one that the client connected to.
 //
-// Everything that is not certain. A server without policies refuses all. A client without an identity may be anybody: no rule that asks for an
-// identity, or excludes one, lets it in, and every DENY by identity keeps it out. (A waypoint has no such clients.) Requests that two parties may read in
-// two ways are refused with 400. A policy with action CUSTOM that matches refuses, since nobody asks its provider here.
+// # Failing closed
 //
-// The client learns nothing but "RBAC: access denied", with status 403. The reason is logged.
+// The middleware fails closed whenever it is uncertain:
+//
+//   - A server without policies denies all requests.
+//   - A client without an identity is treated as if it could have any identity.
+//     It matches no ALLOW rule that requires or excludes an identity, and it
+//     matches every DENY rule on identities. (A waypoint has no such clients.)
+//   - A request that two parties could interpret differently is rejected with
+//     status 400.
+//   - A request that matches a CUSTOM policy is denied, because the middleware
+//     cannot call extension providers.
+//
+// A denied client receives only status 403 and the message "RBAC: access
+// denied". The reason is logged.
 package httpauthz
 
 import (
@@ -40,39 +64,57 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 )
 
-// Source has the policies that hold now. An [authz.Chain] is one that never changes; a watcher of package policyfile is one that follows its files. Current
-// is called for each request, by many goroutines at once.
+// A Source provides the currently active policies. An [authz.Chain] is a Source
+// that never changes, and a Watcher from package policyfile is one that reloads
+// its files. Current is called for every request and must be safe for
+// concurrent use.
 type Source interface {
 	Current() authz.Chain
 }
 
-// Options say how to read requests. The zero value is for a server that clients reach directly. Copies may be used by any number of goroutines at
-// once, and so must the functions.
+// Options configure how requests are interpreted. The zero value is suitable
+// for a server that clients connect to directly. An Options value and its
+// copies are safe for concurrent use, and the functions in it must be as well.
 type Options struct {
-	// Paths is the mesh's pathNormalization. The zero value is its default, pathnorm.Base.
+	// Paths is the mesh's pathNormalization setting. The zero value selects
+	// Istio's default, [pathnorm.Base].
 	Paths pathnorm.Options
-	// TrustedProxies are the addresses of proxies before this server, whose x-forwarded-for is believed. Default: none is.
+	// TrustedProxies lists the addresses of proxies in front of this server
+	// whose x-forwarded-for header is trusted. By default, no proxy is trusted.
 	TrustedProxies []netip.Prefix
-	// Port is the one that policies know this server by, if it is not the one that clients connect to: that of its Service.
+	// Port is the destination port that policies see, such as the port of the
+	// server's Service. If it is zero, policies see the port that the client
+	// connected to.
 	Port uint16
-	// Identity says who the client is: a SPIFFE ID, or "" for nobody. An error refuses the request. Default: the certificate that crypto/tls has
-	// verified. It is needed where another library verifies certificates, as go-spiffe does, or where a proxy that can be trusted names the client.
+	// Identity returns the client's SPIFFE ID, or "" if the client has none. If
+	// it returns an error, the request is denied. If Identity is nil, the ID is
+	// taken from the certificate that crypto/tls has verified. Set Identity if
+	// another library, such as go-spiffe, verifies certificates, or if a
+	// trusted proxy identifies the client.
 	Identity func(*http.Request) (string, error)
-	// Claims are those of the request's token, which the program has verified; nil for no token. An error refuses the request. Default: no request has
-	// a token, and policies about requestPrincipals and request.auth do not match.
+	// Claims returns the claims of the request's token, which the application
+	// must have verified, or nil if the request has no token. If it returns an
+	// error, the request is denied. If Claims is nil, requests are treated as
+	// having no token, so rules on requestPrincipals and request.auth do not
+	// match.
 	Claims func(*http.Request) (map[string]any, error)
-	// Log is told each refusal: a record "request denied" at level Info with the method, path, host, source, policy and reason. It quotes the request.
-	// An allowed request that dry-run policies would deny is logged as "request would
-	// be denied by a dry-run policy". Default: slog.Default.
+	// Log receives a "request denied" record at level Info for each denied
+	// request, with the method, path, host, source, policy and reason. The
+	// record quotes data from the request. An allowed request that dry-run
+	// policies would deny is logged as "request would be denied by a dry-run
+	// policy". If Log is nil, [slog.Default] is used.
 	Log *slog.Logger
 }
 
-// Middleware lets pass to next what the policies allow, with zero [Options].
+// Middleware returns a handler that passes a request to next only if the
+// policies from source allow it. It uses the zero [Options].
 func Middleware(next http.Handler, source Source) http.Handler {
 	return Options{}.Middleware(next, source)
 }
 
-// Middleware lets pass to next what the policies allow. Everything else is answered here, with 403, or with 400 if the request has no certain meaning.
+// Middleware returns a handler that passes a request to next only if the
+// policies from source allow it. The handler responds to a denied request with
+// status 403, and to an ambiguous request with status 400.
 func (o Options) Middleware(next http.Handler, source Source) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		read, err := o.parseRequest(r)
@@ -99,11 +141,14 @@ func (o Options) Middleware(next http.Handler, source Source) http.Handler {
 	})
 }
 
-// Request is a request as policies see it. An error says why it has no certain meaning, or what went wrong in Identity or Claims: it is to be
-// refused then. The result shares the request's memory.
+// Request converts r to an [authz.Request], which shares memory with r. It
+// returns an error if r is ambiguous or if Options.Identity or Options.Claims
+// fails. The caller must then deny the request.
 //
-// It does not say of a path that leads elsewhere in another reading, as /a%2Fb to /a/b, that policy has to allow both, which [Options.Middleware] asks
-// for. And r keeps the path that it has.
+// If the path can be interpreted as a different path, as /a%2Fb can as /a/b,
+// [Options.Middleware] requires that policies allow both. The result of Request
+// does not express that requirement. Request also does not normalize the path
+// of r itself.
 func (o Options) Request(r *http.Request) (*authz.Request, error) {
 	read, err := o.parseRequest(r)
 	if err != nil {
@@ -117,7 +162,7 @@ func (o *Options) logDenial(r *http.Request, v guard.Decision) {
 	if log == nil {
 		log = slog.Default()
 	}
-	source, _ := o.clientIdentity(r) // what is wrong with it is the reason
+	source, _ := o.clientIdentity(r) // any error is already in v.Reason
 	log.LogAttrs(r.Context(), slog.LevelInfo, v.Message(), slog.String("request", r.Method+" "+r.URL.EscapedPath()),
 		slog.String("host", r.Host),
 		slog.String("source", source), slog.String("address", r.RemoteAddr), slog.String("policy", v.Policy),

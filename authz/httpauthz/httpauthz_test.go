@@ -29,7 +29,8 @@ const (
 	evilIdentity = "spiffe://cluster.local/ns/evil/sa/x"
 )
 
-// policies has one ALLOW or DENY policy for each rule, which is written "ALLOW: {…}".
+// loadPolicies returns a chain with one policy for each rule. A rule has the
+// form "ALLOW: {...}" or "DENY: {...}".
 func loadPolicies(t testing.TB, rules ...string) authz.Chain {
 	t.Helper()
 	var b strings.Builder
@@ -46,7 +47,8 @@ func loadPolicies(t testing.TB, rules ...string) authz.Chain {
 	return chain
 }
 
-// logged is a log that can be read while a server writes it.
+// A syncLogBuffer is a log destination that a test can read while a server
+// writes to it.
 type syncLogBuffer struct {
 	mu sync.Mutex
 	bytes.Buffer
@@ -65,12 +67,14 @@ func (l *syncLogBuffer) drain() string {
 	return l.String()
 }
 
-// seen says which path the handler behind the guard would route by.
+// echoPathHandler responds with the path and the request URI that it receives
+// from the middleware.
 var echoPathHandler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprint(w, r.URL.Path, " ", r.RequestURI)
 })
 
-// serve starts a guarded TLS server.
+// startServer starts a server that is protected by the middleware and returns
+// it with its log. The server uses TLS if ca is non-nil.
 func startServer(
 	t testing.TB, ca *testpki.Certificate, o httpauthz.Options, source httpauthz.Source,
 ) (*httptest.Server, *syncLogBuffer) {
@@ -89,7 +93,8 @@ func startServer(
 	return s, log
 }
 
-// get asks as a client with the identities, and returns status and body.
+// sendRequestAs sends a request with a client certificate for the given URIs,
+// and returns the response status and body.
 func sendRequestAs(t testing.TB, ca *testpki.Certificate, method, target string, uris ...string) (int, string) {
 	t.Helper()
 	client := &http.Client{
@@ -111,14 +116,16 @@ func sendRequestAs(t testing.TB, ca *testpki.Certificate, method, target string,
 	return response.StatusCode, string(body)
 }
 
-// Who the client is comes from its certificate. One without may be anybody.
+// TestIdentityFromCertificate verifies that the client's identity is taken from
+// its certificate, and that a client without one is treated as if it could have
+// any identity.
 func TestIdentityFromCertificate(t *testing.T) {
 	ca := testpki.NewCA("test")
 	for _, c := range []struct {
 		policy string
 		uris   []string
 		want   int
-		log    string // a part of it
+		log    string // expected substring of the log
 	}{
 		{`ALLOW: {from: [{source: {namespaces: [web]}}]}`, []string{webIdentity}, 200, ""},
 		{
@@ -150,7 +157,8 @@ func TestIdentityFromCertificate(t *testing.T) {
 	}
 }
 
-// A certificate that nobody has verified is no identity, and the log says what to do about it.
+// TestUnverifiedCertificate verifies that an unverified certificate provides no
+// identity, and that the log suggests Options.Identity.
 func TestUnverifiedCertificate(t *testing.T) {
 	ca, other := testpki.NewCA("test"), testpki.NewCA("test")
 	log := &syncLogBuffer{}
@@ -175,7 +183,8 @@ func TestUnverifiedCertificate(t *testing.T) {
 	}
 }
 
-// What a client may write on the wire to be taken for another request than it is.
+// TestAmbiguousRequests verifies that a client cannot bypass policies with raw
+// requests that could be mistaken for a different host or path.
 func TestAmbiguousRequests(t *testing.T) {
 	guard := loadPolicies(t, `DENY: {to: [{operation: {paths: ["/admin*", "/pub/@me"]}}]}`,
 		`ALLOW: {to: [{operation: {hosts: [shop], paths: ["/admin*", "/pub/*", /]}}]}`)
@@ -239,7 +248,9 @@ func sendRawRequest(t *testing.T, address, request string) (status, body string)
 	return response.Status, string(text)
 }
 
-// HTTP/2 has the host in :authority. A header of that name that says another one is for whoever believes it.
+// TestConflictingHostHeaderIsRejected verifies that a request is rejected if
+// its Host header differs from the HTTP/2 :authority, because a handler might
+// trust the header.
 func TestConflictingHostHeaderIsRejected(t *testing.T) {
 	r := httptest.NewRequest("GET", "/", nil)
 	r.Host, r.Header = "shop", http.Header{"Host": {"other"}}
@@ -251,8 +262,10 @@ func TestConflictingHostHeaderIsRejected(t *testing.T) {
 	}
 }
 
-// A guard that was never given policies is closed, and so is one where a provider has a say, whom nobody asks: the provider is there, so that nothing but the guard
-// refuses.
+// TestMissingAndCustomPoliciesFailClosed verifies that the middleware denies
+// all requests if it has no policies, and denies requests that match a CUSTOM
+// policy. The test defines the extension provider, so that the denial is caused
+// by the middleware and not by an invalid provider.
 func TestMissingAndCustomPoliciesFailClosed(t *testing.T) {
 	custom, err := policyfile.Options{FS: fstest.MapFS{"p.yaml": {Data: []byte(`
 apiVersion: v1
@@ -287,7 +300,8 @@ spec: {action: CUSTOM, provider: {name: opa}, rules: [{to: [{operation: {paths: 
 	}
 }
 
-// Everything that policies may ask about arrives.
+// TestRequestAttributes verifies that Options.Request provides every attribute
+// that policies can test.
 func TestRequestAttributes(t *testing.T) {
 	r := httptest.NewRequest("PUT", "https://shop.example/a/./b?q=1", nil)
 	r.RemoteAddr = "10.0.0.9:1234"
@@ -317,7 +331,8 @@ func TestRequestAttributes(t *testing.T) {
 		{`{when: [{key: "request.auth.claims[scope]", values: [write]}]}`, true},
 		{`{when: [{key: request.auth.audiences, values: [shop]}]}`, true},
 		{`{when: [{key: "request.headers[x-team]", values: ["*"]}]}`, true},
-		{`{when: [{key: "request.headers[x-team]", values: [a]}]}`, false}, // one line alone is not enough for an ALLOW
+		// An ALLOW requires all lines to match.
+		{`{when: [{key: "request.headers[x-team]", values: [a]}]}`, false},
 		{`{when: [{key: destination.ip, values: [10.1.1.1]}]}`, true},
 	} {
 		request, err := o.Request(r)
@@ -337,7 +352,7 @@ func TestRequestAttributes(t *testing.T) {
 	if _, err := o.Request(r); err == nil || err.Error() != "expired" {
 		t.Error(err)
 	}
-	// Without trusted proxies nobody's word about an address counts.
+	// Without trusted proxies, x-forwarded-for is ignored.
 	plain, err := httpauthz.Options{}.Request(r)
 	if err != nil || plain.RemoteIP != netip.MustParseAddr("10.0.0.9") || !plain.PeerUnknown {
 		t.Errorf("%+v %v", plain, err)

@@ -15,7 +15,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 )
 
-// problem is why a request is refused before any policy is asked.
+// A requestError is the reason why a request is rejected before any policy is
+// evaluated, together with the HTTP status to send.
 type requestError struct {
 	status  int
 	message string
@@ -27,14 +28,18 @@ func badRequestf(format string, args ...any) *requestError {
 	return &requestError{http.StatusBadRequest, fmt.Sprintf(format, args...)}
 }
 
-// reading is a request that has been understood.
+// A parsedRequest is an HTTP request that has been validated and converted for
+// policy evaluation.
 type parsedRequest struct {
-	attributes     *authz.Request // what policies are asked about
-	otherTargets   []string       // other targets that policy has to allow as well: see readings
-	forwardRequest *http.Request  // what the next handler gets
+	attributes *authz.Request // input to the policies
+	// otherTargets lists additional request targets that policies must allow.
+	// See pathInterpretations.
+	otherTargets   []string
+	forwardRequest *http.Request // passed to the next handler
 }
 
-// questions are all that policy has to allow.
+// requestsToAuthorize returns every request that the policies must allow: the
+// request itself and one variant for each of r.otherTargets.
 func (r *parsedRequest) requestsToAuthorize() []*authz.Request {
 	all := []*authz.Request{r.attributes}
 	for _, target := range r.otherTargets {
@@ -78,7 +83,9 @@ func (o *Options) parseRequest(r *http.Request) (*parsedRequest, *requestError) 
 	return out, nil
 }
 
-// checkHost wants one host. HTTP/2 has it in :authority, and net/http then leaves a header of this name to handlers, which may believe it.
+// checkHost returns an error unless r has exactly one valid host. In HTTP/2 the
+// host is in :authority, and net/http passes any additional Host header on to
+// handlers, which might trust it.
 func checkHost(r *http.Request) *requestError {
 	if r.Host == "" {
 		return badRequestf("the request has no host")
@@ -94,7 +101,9 @@ func checkHost(r *http.Request) *requestError {
 	return nil
 }
 
-// path reads the request's target. Where what policies see of it is not what the client sent, the next handler gets that too.
+// parseTarget validates and normalizes the request target of r and stores the
+// result in out. If the normalized target differs from the one that the client
+// sent, the next handler also receives the normalized target.
 func (o *Options) parseTarget(r *http.Request, out *parsedRequest) *requestError {
 	u := r.URL
 	if u == nil || u.Opaque != "" || u.User != nil {
@@ -103,7 +112,8 @@ func (o *Options) parseTarget(r *http.Request, out *parsedRequest) *requestError
 	if r.Method == http.MethodConnect && u.Path == "" {
 		return nil // the target is a host
 	}
-	// "#" begins no fragment for net/http, and one for most others.
+	// net/http does not treat "#" as the start of a fragment, but most other
+	// software does.
 	if strings.Contains(u.RawPath, "#") || strings.Contains(u.RawQuery, "#") || u.Fragment != "" {
 		return badRequestf("the request target contains a fragment (#)")
 	}
@@ -148,7 +158,8 @@ func (o *Options) parseTarget(r *http.Request, out *parsedRequest) *requestError
 	return nil
 }
 
-// rewritten is the request with another path, in the form in which most clients send it: without scheme and host.
+// withPath returns a shallow copy of r with the given path and query. The new
+// target is in origin form, without scheme and host, as most clients send it.
 func withPath(r *http.Request, path, query string) (*http.Request, *requestError) {
 	u, err := url.ParseRequestURI(path + query)
 	if err != nil {
@@ -159,7 +170,9 @@ func withPath(r *http.Request, path, query string) (*http.Request, *requestError
 	return &out, nil
 }
 
-// destination is what the client has connected to.
+// destination returns the local address that the client connected to, with the
+// port replaced by o.Port if that is set. It returns the zero value if the
+// address is unknown.
 func (o *Options) destination(r *http.Request) netip.AddrPort {
 	local, ok := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
 	if !ok {
@@ -176,11 +189,14 @@ func (o *Options) destination(r *http.Request) netip.AddrPort {
 	return netip.AddrPortFrom(at.Addr().Unmap(), port)
 }
 
-// addresses are who has connected and, where a trusted proxy says so, for whom.
+// setClientAddresses stores in into the address of the connection's peer and,
+// if that peer is a trusted proxy, the client address from x-forwarded-for.
 func (o *Options) setClientAddresses(r *http.Request, into *authz.Request) {
 	peer, err := netip.ParseAddrPort(r.RemoteAddr)
 	if err != nil {
-		return // a Unix socket: not known, which denies
+		// The address of a Unix socket peer stays unknown, so policies on
+		// addresses fail closed.
+		return
 	}
 	direct := peer.Addr().Unmap()
 	into.SourceIP, into.DirectRemoteIP = direct, direct
@@ -210,10 +226,11 @@ func (o *Options) clientIdentity(r *http.Request) (string, error) {
 	return id, guard.ValidateSPIFFEID(id)
 }
 
-// headers are those of net/http, which keeps them by their canonical names.
+// httpHeaders adapts an [http.Header], whose keys are in canonical form, to
+// [authz.Headers].
 type httpHeaders http.Header
 
-// Header implements authz.Headers.
+// Header implements [authz.Headers].
 func (h httpHeaders) Header(name string, i int) (string, bool) {
 	if lines := h[textproto.CanonicalMIMEHeaderKey(name)]; i < len(lines) {
 		return lines[i], true

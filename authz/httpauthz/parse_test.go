@@ -15,10 +15,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/httpauthz"
 )
 
-// What policies see of a request's target, by what the client sent; an error where that has no certain meaning.
+// TestRequestTargetParsing verifies the path that policies see for each form of
+// request target, and that an ambiguous target is an error.
 func TestRequestTargetParsing(t *testing.T) {
 	for _, c := range []struct {
-		method, target string // as net/http has parsed it
+		method, target string // as parsed by net/http
 		url            *url.URL
 		path, err      string
 	}{
@@ -63,7 +64,7 @@ func TestRequestTargetParsing(t *testing.T) {
 	}
 }
 
-// A request names one host.
+// TestHostValidation verifies that a request must have exactly one valid host.
 func TestHostValidation(t *testing.T) {
 	for _, c := range []struct {
 		host   string
@@ -84,7 +85,8 @@ func TestHostValidation(t *testing.T) {
 	}
 }
 
-// Scheme and server name are those of the connection.
+// TestSchemeAndServerName verifies that the scheme and the server name are
+// taken from the connection.
 func TestSchemeAndServerName(t *testing.T) {
 	for _, c := range []struct {
 		state        *tls.ConnectionState
@@ -99,7 +101,9 @@ func TestSchemeAndServerName(t *testing.T) {
 	}
 }
 
-// Who has connected, for whom, and to what. What is not known stays empty, so that policy about it fails closed.
+// TestClientAndDestinationAddresses verifies the peer, client and destination
+// addresses that policies see. An unknown address stays unset, so that policies
+// that test it fail closed.
 func TestClientAndDestinationAddresses(t *testing.T) {
 	for _, c := range []struct {
 		desc                            string
@@ -167,7 +171,9 @@ func TestClientAndDestinationAddresses(t *testing.T) {
 	}
 }
 
-// A program that fails to say who asks gets no answer from the policies.
+// TestIdentityAndClaimsErrors verifies that Options.Request returns an error
+// and no request if the Identity or Claims function fails or returns an invalid
+// value.
 func TestIdentityAndClaimsErrors(t *testing.T) {
 	failed := errors.New("the directory is down")
 	for desc, o := range map[string]httpauthz.Options{

@@ -9,21 +9,32 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 )
 
-// readings are the paths that a handler may take one target for.
+// pathInterpretations holds the paths that a handler might derive from one
+// request target.
 //
-// net/http gives it the path twice, escaped and decoded. Handlers clean what they are given (path.Clean, http.ServeMux), take "\" for a slash (files, on
-// Windows), and make a URL of the decoded path to ask another server, which decodes it again.
+// net/http provides the path in both escaped and decoded form. A handler may
+// clean it (path.Clean, http.ServeMux), treat "\" as a slash (file paths on
+// Windows), or put the decoded path in a URL for another server, which decodes
+// it again.
 type pathInterpretations struct {
-	// lead are those that lead elsewhere than the path itself: /a/b for /a%2Fb. Policy has to allow them, too. They are written as the mesh has paths.
+	// resolvedPaths lists the interpretations that refer to a different path
+	// than the original, such as /a/b for /a%2Fb. Policies must allow each of
+	// them as well. They are in the mesh's normalized form.
 	resolvedPaths []string
-	// all are these and more, each in every spelling that a policy may name it by: /café, /caf%C3%A9, /caf%c3%a9. None may be denied.
+	// spellings lists every interpretation in every spelling that a policy
+	// might use, such as /café, /caf%C3%A9 and /caf%c3%a9. None of them may be
+	// denied.
 	spellings []string
 }
 
-// maxPath is the longest path that has more than one reading: each costs memory. nginx and Apache take 8 KiB of a request line.
+// maxAmbiguousPathLength is the maximum length in bytes of a path that has more
+// than one interpretation, because each interpretation costs memory. nginx and
+// Apache accept request lines of up to 8 KiB.
 const maxAmbiguousPathLength = 8 << 10
 
-// readingsOf are those of a path that is normalised as the mesh does. False: one of them is none.
+// interpretPath returns the interpretations of normal, a path that has been
+// normalized as in the mesh. It returns false if the path is ambiguous and too
+// long, or if one of its interpretations is not a valid path.
 func interpretPath(normal string) (pathInterpretations, bool) {
 	var r pathInterpretations
 	if isUnambiguousPath(normal) {
@@ -53,10 +64,13 @@ func interpretPath(normal string) (pathInterpretations, bool) {
 	return r, true
 }
 
-// literal writes a text as a path that means it, as far as pathnorm does not.
+// literalEscaper escapes the characters of a decoded path that would otherwise
+// be read as URL syntax and that pathnorm does not escape itself.
 var literalEscaper = strings.NewReplacer("%", "%25", "?", "%3F")
 
-// isPlain tells a path that everybody reads alike.
+// isUnambiguousPath reports whether every handler interprets p in the same way.
+// That is the case if p has only unreserved characters and single slashes, and
+// no trailing slash.
 func isUnambiguousPath(p string) bool {
 	for i := range len(p) {
 		if !isUnreserved(p[i]) && p[i] != '/' {
@@ -70,8 +84,10 @@ func isUnreserved(c byte) bool {
 	return 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || strings.IndexByte("-._~", c) >= 0
 }
 
-// spell adds a path as it is, and as programs escape it: those that write whole URLs leave what has a meaning in them, those that write segments
-// escape that too.
+// addSpellings adds the decoded path text to r.spellings, both as is and in the
+// escaped forms that applications produce. Code that escapes whole URLs leaves
+// reserved characters unescaped, and code that escapes single segments escapes
+// them too. A spelling that equals normal is skipped.
 func (r *pathInterpretations) addSpellings(normal, text string) {
 	add := func(s string) {
 		if s != normal && !slices.Contains(r.spellings, s) {
@@ -97,7 +113,8 @@ func percentEncode(text, kept, hex string) string {
 	return string(b)
 }
 
-// unescape decodes a path once, as net/http does, and leaves a "%" that begins no escape.
+// percentDecode decodes p once, as net/http does. A "%" that does not start a
+// valid escape is left unchanged.
 func percentDecode(p string) string {
 	if text, err := url.PathUnescape(p); err == nil {
 		return text

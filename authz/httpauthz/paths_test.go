@@ -14,13 +14,15 @@ import (
 	"testing"
 
 	"golang.org/x/net/http2"
-	"golang.org/x/net/http2/h2c" //nolint:staticcheck // likewise
+	"golang.org/x/net/http2/h2c" //nolint:staticcheck // deprecated, but servers still use it
 
 	"github.com/gowaypoint/gowaypoint/authz/httpauthz"
 )
 
-// A handler reads one target in several ways. A DENY holds for all of them, in whichever spelling it names the path, and so does an exception
-// (notPaths) of an ALLOW.
+// TestDenyMatchesEveryPathInterpretation verifies that a DENY applies to every
+// way in which a handler might interpret the target, whichever spelling of the
+// path the policy uses. The same is true for an exclusion (notPaths) in an
+// ALLOW.
 func TestDenyMatchesEveryPathInterpretation(t *testing.T) {
 	for _, c := range []struct{ denied, targets string }{
 		{"/café", "/café /caf%C3%A9 /caf%c3%A9 /c%61f%C3%A9 /x/../caf%C3%A9 /caf%C3%A9/ //caf%C3%A9 /caf%25C3%25A9"},
@@ -42,7 +44,7 @@ func TestDenyMatchesEveryPathInterpretation(t *testing.T) {
 			"/admin", "/admin /admin/ //admin /%61dmin /x/../admin /x%2F..%2Fadmin /x/..%5Cadmin /%2561dmin " +
 				"/x/%252e%252e/admin /admin%3Fx /admin%23x /admin%2F",
 		},
-		{"/100%/admin", "/100%25/admin /100%25/%2561dmin"}, // what is decoded twice has a "%" that begins nothing
+		{"/100%/admin", "/100%25/admin /100%25/%2561dmin"}, // second decoding sees a stray "%"
 		{"/100%/admin", "/100%25/admi%256e"},
 		{"/a b/", "/a%20b/"},
 		{"/", "// /%3Fx"},
@@ -64,7 +66,9 @@ func TestDenyMatchesEveryPathInterpretation(t *testing.T) {
 	}
 }
 
-// An ALLOW goes by the path as the mesh has it, and a reading that leads elsewhere has to be allowed as well.
+// TestAllowRequiresEveryPathInterpretation verifies that an ALLOW matches the
+// normalized path, and that any interpretation that resolves to a different
+// path must be allowed as well.
 func TestAllowRequiresEveryPathInterpretation(t *testing.T) {
 	for _, c := range []struct {
 		allowed, target string
@@ -81,7 +85,8 @@ func TestAllowRequiresEveryPathInterpretation(t *testing.T) {
 		{"/pub/*", "/pub/%252e%252e%252fadmin", 403},
 		{"*.css", "/admin%3F.css", 403},
 		{"/pub/*", "/pub/%2500", 400},
-		{"/pub/*", "/pub/" + strings.Repeat("a", 8<<10-6) + "/", 200}, // the longest path with several readings
+		// The longest ambiguous path allowed.
+		{"/pub/*", "/pub/" + strings.Repeat("a", 8<<10-6) + "/", 200},
 		{"/pub/*", "/pub/" + strings.Repeat("a", 8<<10-5) + "/", 400},
 		{"/pub/*", "/pub/" + strings.Repeat("a/", 4<<10), 400},
 		{"/pub/*", "/pub/" + strings.Repeat("a", 16<<10), 200},
@@ -93,7 +98,8 @@ func TestAllowRequiresEveryPathInterpretation(t *testing.T) {
 	}
 }
 
-// The other paths of a request are its readings in every spelling, each once.
+// TestOtherPathSpellings verifies that Request.OtherPaths lists every spelling
+// of every interpretation exactly once.
 func TestOtherPathSpellings(t *testing.T) {
 	for target, want := range map[string][]string{
 		"/":             nil,
@@ -114,7 +120,8 @@ func TestOtherPathSpellings(t *testing.T) {
 	}
 }
 
-// A client whose request has no certain meaning is told no more than the status.
+// TestBadRequestBodyRevealsNoReason verifies that the response to an ambiguous
+// request contains only the status text.
 func TestBadRequestBodyRevealsNoReason(t *testing.T) {
 	if code, body := serveTarget(t, loadPolicies(t, `ALLOW: {}`), "/%00"); code != http.StatusBadRequest ||
 		body != "Bad Request\n" {
@@ -136,7 +143,8 @@ func serveTarget(t *testing.T, source httpauthz.Source, target string) (int, str
 	return w.Code, w.Body.String()
 }
 
-// FuzzPath: whatever a handler makes of the target, it is no path that is denied.
+// FuzzPath verifies that no request reaches the handler with a target that the
+// handler could interpret as a denied path.
 func FuzzPath(f *testing.F) {
 	for _, s := range []string{"/a/../admin", "/%2e%2e/admin", "//admin/", "/a%2f..%5Cadmin", "/admin;x", "/.//admin",
 		"/%25%32%66admin", "/a?/admin", "/%41dmin/..;/admin", "/x%3ay%40z",
@@ -168,8 +176,10 @@ func FuzzPath(f *testing.F) {
 	})
 }
 
-// A connection does not go on in another protocol whose requests nobody would decide about, though the handler behind the guard would take it: the request is
-// answered over HTTP/1.1. Other protocols are the policies' to allow.
+// TestUnsafeUpgradesAreStripped verifies that a connection is never upgraded to
+// a protocol whose requests would bypass the policies, even if the handler
+// supports it. Such a request is served over HTTP/1.1. Offers of other
+// protocols reach the handler if the policies allow the request.
 func TestUnsafeUpgradesAreStripped(t *testing.T) {
 	var offered string
 	app := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -177,7 +187,7 @@ func TestUnsafeUpgradesAreStripped(t *testing.T) {
 		_, _ = io.WriteString(w, r.Proto)
 	})
 	takesH2C := h2c.NewHandler(app,
-		&http2.Server{}) //nolint:staticcheck // deprecated, and what servers have behind the guard
+		&http2.Server{}) //nolint:staticcheck // deprecated, but servers still use it
 	s := httptest.NewServer(httpauthz.Options{Log: slog.New(slog.DiscardHandler)}.Middleware(takesH2C,
 		loadPolicies(t, `DENY: {to: [{operation: {paths: [/admin]}}]}`)))
 	defer s.Close()
@@ -192,14 +202,16 @@ func TestUnsafeUpgradesAreStripped(t *testing.T) {
 			t.Errorf("%q: %s %q, and the handler is offered %q, want %q", c.upgrade, status, body, offered, c.reaches)
 		}
 	}
-	// HTTP/2 without asking, which net/http hands to the handler as a request.
+	// net/http passes the preface of prior-knowledge HTTP/2 to the handler as a
+	// request.
 	if status, _ := sendRawRequest(t, s.Listener.Addr().String(),
 		"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"); !strings.HasPrefix(status, "400") {
 		t.Error(status)
 	}
 }
 
-// The request that a caller of Options.Request has stays as it is.
+// TestRequestIsNotChanged verifies that Options.Request does not modify the
+// caller's request.
 func TestRequestIsNotChanged(t *testing.T) {
 	r := httptest.NewRequest("GET", "/a/../b", nil)
 	r.Header.Set("Upgrade", "h2c")
@@ -211,7 +223,9 @@ func TestRequestIsNotChanged(t *testing.T) {
 	}
 }
 
-// The next handler gets the request itself where nothing has to change, and else a copy without what policy has not seen.
+// TestRequestPassedToNextHandler verifies that the next handler receives the
+// original request if nothing has to change, and otherwise a copy without the
+// parts that policies did not evaluate.
 func TestRequestPassedToNextHandler(t *testing.T) {
 	var got *http.Request
 	guarded := httpauthz.Middleware(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { got = r }),

@@ -6,9 +6,14 @@ import (
 	"strings"
 )
 
-// withoutRequestsInside takes an offer off the request to go on in a protocol that has requests of its own: h2c, and TLS within the connection. A handler
-// behind the guard that took it would serve them, and no policy would be asked. The request itself is answered over HTTP/1.1, as it would be by a
-// server that does not know the protocol (RFC 9110, section 7.8), and by Envoy: Java's HttpClient makes the offer to every server.
+// stripUnsafeUpgrades returns r without any offer to upgrade to a protocol that
+// carries further requests, such as h2c or TLS within the connection. If a
+// handler behind the middleware accepted such an upgrade, it would serve those
+// requests without any policy check.
+//
+// The request itself is served over HTTP/1.1, as it is by Envoy and by any
+// server that does not support the protocol (RFC 9110, section 7.8). It is not
+// rejected, because Java's HttpClient sends this offer to every server.
 func stripUnsafeUpgrades(r *http.Request) *http.Request {
 	var kept []string
 	offers := strings.Split(strings.Join(r.Header["Upgrade"], ","), ",")
@@ -31,6 +36,7 @@ func stripUnsafeUpgrades(r *http.Request) *http.Request {
 }
 
 func carriesRequests(protocol string) bool {
-	name, _, _ := strings.Cut(strings.ToLower(strings.TrimSpace(protocol)), "/") // HTTP/2.0, TLS/1.3
+	// As in HTTP/2.0 or TLS/1.3.
+	name, _, _ := strings.Cut(strings.ToLower(strings.TrimSpace(protocol)), "/")
 	return slices.Contains([]string{"h2c", "h2", "http", "tls"}, name)
 }

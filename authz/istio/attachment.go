@@ -6,10 +6,12 @@ import (
 	typev1beta1 "istio.io/api/type/v1beta1"
 )
 
-// WaypointClass is the GatewayClass of waypoints, which a policy in the root namespace may target.
+// WaypointClass is the name of the GatewayClass for waypoints. A policy in the
+// root namespace may target it.
 const WaypointClass = "istio-waypoint"
 
-// Groups of what a targetRef may name; istiod writes "core" for the empty one.
+// These are the API groups of the resources that a targetRef may name, in
+// addition to the empty core group, which istiod calls "core".
 const (
 	gatewayGroup = "gateway.networking.k8s.io"
 	istioGroup   = "networking.istio.io"
@@ -19,14 +21,16 @@ var targetGroupByKind = map[string]string{
 	"Service": "", "ServiceEntry": istioGroup, "Gateway": gatewayGroup, "GatewayClass": gatewayGroup,
 }
 
-// attachable is a policy of either kind.
+// attachablePolicy is implemented by the specs of both AuthorizationPolicy and
+// RequestAuthentication.
 type attachablePolicy interface {
 	GetSelector() *typev1beta1.WorkloadSelector
 	GetTargetRef() *typev1beta1.PolicyTargetReference
 	GetTargetRefs() []*typev1beta1.PolicyTargetReference
 }
 
-// targetRefs lists what a policy names. The older targetRef counts only where there are no targetRefs.
+// targetRefs returns the resources that p targets. The older targetRef field is
+// used only if targetRefs is empty.
 func targetRefs(p attachablePolicy) []*typev1beta1.PolicyTargetReference {
 	refs := p.GetTargetRefs()
 	if len(refs) == 0 && p.GetTargetRef() != nil {
@@ -35,7 +39,8 @@ func targetRefs(p attachablePolicy) []*typev1beta1.PolicyTargetReference {
 	return refs
 }
 
-// knownTarget tells whether a reference has a kind that policies may name, with the group of that kind.
+// isSupportedTarget reports whether ref has a kind that policies may target,
+// and the correct API group for that kind.
 func isSupportedTarget(ref *typev1beta1.PolicyTargetReference) bool {
 	group, ok := targetGroupByKind[ref.GetKind()]
 	return ok && canonicalGroup(ref.GetGroup()) == group
@@ -48,7 +53,8 @@ func canonicalGroup(group string) string {
 	return group
 }
 
-// excludes tells why a policy in a namespace does not apply to the target; "" means that it does.
+// exclusionReason returns the reason why p, a policy of the given kind and
+// namespace, does not apply to the target. It returns "" if the policy applies.
 func (t *Target) exclusionReason(kind, namespace string, p attachablePolicy) string {
 	refs := targetRefs(p)
 	if t.Workload != nil && (len(refs) == 0 || t.Gateway.Name == "") {
@@ -71,7 +77,8 @@ func (t *Target) exclusionReason(kind, namespace string, p attachablePolicy) str
 	return "targets other resources"
 }
 
-// isNamedBy tells whether a policy's reference is to the target.
+// isReferencedBy reports whether ref, a targetRef of a policy in the given
+// namespace, refers to the target.
 func (t *Target) isReferencedBy(ref *typev1beta1.PolicyTargetReference, namespace string) bool {
 	switch ref.GetKind() {
 	case "Service", "ServiceEntry":
@@ -91,7 +98,9 @@ func (t *Target) isReferencedBy(ref *typev1beta1.PolicyTargetReference, namespac
 	return namespace == t.Gateway.Namespace || !t.Version.scopesGatewayRefs()
 }
 
-// looksIn tells whether istiod considers a namespace's policies. Since 1.25 it looks wherever one may be that matches.
+// searchesNamespace reports whether istiod considers policies of the given kind
+// in namespace for the target. Since 1.25, istiod searches every namespace that
+// can contain a matching policy.
 func (t *Target) searchesNamespace(kind, namespace string) bool {
 	if t.Version.scopesGatewayRefs() {
 		return true

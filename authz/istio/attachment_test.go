@@ -8,7 +8,9 @@ import (
 	typev1beta1 "istio.io/api/type/v1beta1"
 )
 
-// A policy for the class of waypoints holds at each of them, if it is in the root namespace, and the release knows such policies.
+// TestGatewayClassAttachment verifies that a policy that targets the waypoint
+// GatewayClass applies to a waypoint only if it is in the root namespace and
+// the release supports such policies.
 func TestGatewayClassAttachment(t *testing.T) {
 	for _, c := range []struct {
 		version         Version
@@ -33,7 +35,9 @@ func TestGatewayClassAttachment(t *testing.T) {
 	}
 }
 
-// Which policies hold at the pods of a gateway that is no waypoint, and at pods without one: "" for those that do, or a part of why not.
+// TestWorkloadAttachment verifies which policies apply to the pods of a
+// non-waypoint gateway and to ordinary pods. The expected value is "" if the
+// policy applies, and otherwise a substring of the reason.
 func TestWorkloadAttachment(t *testing.T) {
 	ref := func(kind, name string) *securityv1beta1.AuthorizationPolicy {
 		group := map[string]string{"Gateway": gatewayGroup, "GatewayClass": gatewayGroup}[kind]
@@ -77,8 +81,11 @@ func TestWorkloadAttachment(t *testing.T) {
 	}
 }
 
-// Which objects that name Gateway waypoint hold at that of namespace infra. Istio 1.24 knows a Gateway by its name alone. It looks for the policies of a
-// service's chain in that service's namespace, and for everything else in the waypoint's and the root namespace.
+// TestGatewayAttachment verifies which policies that target a Gateway named
+// "waypoint" apply to the waypoint in namespace infra. Istio 1.24 identifies a
+// Gateway by name only. It looks for the authorization policies of a service's
+// filter chain in that service's namespace, and for all other objects in the
+// waypoint's namespace and the root namespace.
 func TestGatewayAttachment(t *testing.T) {
 	const policy, tokens = "AuthorizationPolicy", "RequestAuthentication"
 	service := []Object{{Kind: "Service", Namespace: "shop", Name: "cart"}}
@@ -86,7 +93,7 @@ func TestGatewayAttachment(t *testing.T) {
 		version                 Version
 		kind                    string
 		objects                 []Object
-		namespace, refNamespace string // of the object, and in its reference
+		namespace, refNamespace string // of the policy and of its targetRef
 		want                    bool
 	}{
 		{Newest, policy, service, "infra", "", true},

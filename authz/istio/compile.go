@@ -13,68 +13,95 @@ import (
 	securityv1beta1 "istio.io/api/security/v1beta1"
 )
 
-// DryRun is the annotation that has a policy evaluated and reported, but not enforced.
+// DryRun is the annotation that causes a policy to be evaluated and reported,
+// but not enforced.
 const DryRun = "istio.io/dry-run"
 
-// Policy is an AuthorizationPolicy object. Versions v1 and v1beta1 of the API have the same spec.
+// A Policy is an AuthorizationPolicy object. API versions v1 and v1beta1 have
+// the same spec.
 type Policy struct {
 	Namespace, Name string
 	Annotations     map[string]string
 	Spec            *securityv1beta1.AuthorizationPolicy
 }
 
-// Object is what a targetRef may name. Group is "" for a Service, and may be left out for the others.
+// An Object identifies a Kubernetes resource, such as one that a targetRef
+// names. Group is empty for a Service and may be omitted for other kinds.
 type Object struct {
 	Group, Kind, Namespace, Name string
 }
 
 func (o Object) String() string {
-	if o.Namespace == "" { // of the cluster
+	if o.Namespace == "" { // cluster-scoped
 		return strings.TrimSpace(o.Kind + " " + o.Name)
 	}
 	return o.Kind + " " + o.Namespace + "/" + o.Name
 }
 
-// Target says what is being protected: one filter chain of a waypoint.
+// A Target describes the filter chain of a waypoint for which configuration is
+// generated.
 type Target struct {
-	// Version of istiod; default the newest.
+	// Version is the istiod release to emulate. The default is the newest.
 	Version Version
-	// Gateway is the waypoint (Namespace and Name); policies that target it apply to all of its chains.
+	// Gateway identifies the waypoint by Namespace and Name. Policies that
+	// target it apply to all of its filter chains.
 	Gateway Object
-	// RootNamespace of the mesh; default istio-system. A policy in it may target GatewayClass istio-waypoint.
+	// RootNamespace is the mesh's root namespace. The default is istio-system.
+	// A policy in it may target the GatewayClass istio-waypoint.
 	RootNamespace string
-	// Objects are the Services and ServiceEntries behind the chain. None for a chain of workload traffic.
+	// Objects lists the Services and ServiceEntries that the filter chain
+	// serves. It is empty for a chain that handles workload traffic.
 	Objects []Object
-	// TrustDomains are the mesh's trust domain and its aliases; default cluster.local. A principal of one of them, or of
-	// cluster.local, is taken for all of them.
+	// TrustDomains lists the mesh's trust domain and its aliases. The default
+	// is cluster.local. A principal in any of these domains, or in
+	// cluster.local, matches in all of them.
 	TrustDomains []string
-	// TCP translates for a port that is not HTTP.
+	// TCP selects the translation for a non-HTTP port.
 	TCP bool
-	// Workload, if not nil, asks for the rules of a workload's own proxy in place of a waypoint's: its sidecar's, those of the ztunnel of its node
-	// (Mode Ambient), or with Gateway those of the pods of a gateway that is no waypoint. They hold for policies by selector, and for those of a
-	// whole namespace or mesh. Chain then decides as that proxy does; the filters are those of a waypoint with such rules, which istiod sends to nobody.
+	// Workload, if non-nil, selects the rules of the workload's own proxy
+	// instead of those of a waypoint. That proxy is the workload's sidecar, the
+	// ztunnel of its node (mode Ambient) or, if Gateway is also set, a pod of a
+	// gateway that is not a waypoint. Such proxies enforce policies with a
+	// selector, and namespace-wide and mesh-wide policies.
+	//
+	// [Rules.Chain] then makes the same decisions as that proxy. The generated
+	// filters are those of a waypoint with the same rules; istiod never sends
+	// them.
 	Workload *Workload
-	// Unvalidated takes policies that the API server would refuse, and does with them what istiod does, which is mostly
-	// to leave out the rule. What is left out is in Rules.Skipped; a DENY policy may end up looser than it is written.
+	// Unvalidated accepts policies that the API server would reject, and treats
+	// them as istiod does, which usually means dropping the rule. Rules.Skipped
+	// lists the dropped parts. A DENY policy may then be more permissive than
+	// it is written.
 	Unvalidated bool
 
-	// Providers are meshConfig.extensionProviders, for action CUSTOM.
+	// Providers holds meshConfig.extensionProviders, which CUSTOM policies
+	// refer to.
 	Providers []*meshv1alpha1.MeshConfig_ExtensionProvider
-	// Hosts are the host names that istiod knows, each with the namespaces that have a service of that name: a provider
-	// whose service is not among them cannot be asked, and what its policies match is denied. Nil takes every host as known.
+	// Hosts maps each host name in istiod's service registry to the namespaces
+	// that have a service with that name. A provider whose service is not
+	// listed is unusable, and the requests that match its policies are denied.
+	// If Hosts is nil, every host is assumed to exist.
 	Hosts map[string][]string
-	// MultipleProviders is istiod's PILOT_ENABLE_MULTIPLE_CUSTOM_AUTHZ_PROVIDERS, false by default. It counts from 1.30.
+	// MultipleProviders is istiod's
+	// PILOT_ENABLE_MULTIPLE_CUSTOM_AUTHZ_PROVIDERS setting, which is false by
+	// default. It applies to 1.30 and later.
 	MultipleProviders bool
 
-	// JWKS fetches what istiod would fetch for RequestAuthentications: the key set at jwksUri or, where a rule has neither
-	// jwksUri nor jwks, the issuer's OpenID discovery document and then the key set that it names. An error, and nil, are
-	// as a failed fetch: every token of that rule is refused. Compile calls it on the caller's goroutine and does not cache.
+	// JWKS fetches the documents that istiod would fetch for a
+	// RequestAuthentication. That is the key set at jwksUri or, if a rule has
+	// neither jwksUri nor jwks, the issuer's OpenID discovery document followed
+	// by the key set that it names.
+	//
+	// If JWKS is nil or returns an error, the fetch counts as failed, and all
+	// tokens for that rule are rejected. [Authenticate] calls JWKS on the
+	// caller's goroutine and does not cache the results.
 	JWKS func(uri string) (string, error)
-	// JWKSFetch is istiod's PILOT_JWT_ENABLE_REMOTE_JWKS.
+	// JWKSFetch is istiod's PILOT_JWT_ENABLE_REMOTE_JWKS setting.
 	JWKSFetch JWKSFetch
 }
 
-// Skipped is a policy, or a part of one, that does not apply to the target.
+// Skipped describes a policy, or a part of a policy, that does not apply to the
+// target.
 type Skipped struct {
 	Namespace, Name string
 	Why             string
@@ -82,7 +109,8 @@ type Skipped struct {
 
 func (s Skipped) String() string { return s.Namespace + "/" + s.Name + ": " + s.Why }
 
-// Note is said about a policy that applies, but not as it is written.
+// A Note describes a policy that applies to the target, but not exactly as it
+// is written.
 type Note struct {
 	Namespace, Name string
 	Text            string
@@ -90,17 +118,22 @@ type Note struct {
 
 func (n Note) String() string { return n.Namespace + "/" + n.Name + ": " + n.Text }
 
-// Pair is what one action enforces and what it only evaluates (dry run). Nil: nothing.
+// A Pair holds the RBAC rules of one action: those that are enforced, and the
+// shadow (dry-run) rules that are only evaluated. A field is nil if there are
+// no such rules.
 type Pair struct {
 	Enforced, Shadow *rbacv3.RBAC
 }
 
-// Rules are the rules of a target by action, in the order in which they are evaluated.
+// Rules holds the RBAC rules for a [Target] by action. The fields are in
+// evaluation order.
 type Rules struct {
-	// Custom are by provider, in the order of their names.
+	// Custom has one entry for each extension provider, sorted by provider
+	// name.
 	Custom             []Custom
 	Audit, Deny, Allow Pair
-	// Skipped and Notes are in the order of the policies, those of action CUSTOM last.
+	// Skipped and Notes are in the order of the input policies, except that the
+	// entries for CUSTOM policies are last.
 	Skipped []Skipped
 	Notes   []Note
 
@@ -109,8 +142,9 @@ type Rules struct {
 	version    Version
 }
 
-// Compile translates the policies that apply to the target. An error names the policy and the field; there may be
-// several, joined.
+// Compile translates the policies that apply to the target t into RBAC rules.
+// Each error names the policy and the field. Multiple errors are combined with
+// [errors.Join].
 func Compile(policies []Policy, t Target) (*Rules, error) {
 	t = t.withDefaults()
 	out := &Rules{tcp: t.TCP, forZtunnel: t.isZtunnel(), version: t.Version}
@@ -160,12 +194,15 @@ func (t Target) withDefaults() Target {
 		t.TrustDomains = []string{"cluster.local"}
 	}
 	if t.isZtunnel() {
-		t.TCP, t.TrustDomains = true, []string{defaultTrustDomain} // it knows no aliases: a principal is what is written
+		// ztunnel has no trust domain aliases, so a principal matches exactly
+		// as written.
+		t.TCP, t.TrustDomains = true, []string{defaultTrustDomain}
 	}
 	return t
 }
 
-// problems are those of a policy that may be for this target or not: where it cannot be told.
+// attachmentErrors returns the errors that make it impossible to determine
+// whether p applies to the target, such as invalid UTF-8 or invalid targetRefs.
 func (t *Target) attachmentErrors(p *Policy) []error {
 	if _, err := proto.Marshal(p.Spec); err != nil || !utf8.ValidString(p.Namespace+p.Name) {
 		return []error{p.wrapError(errors.New("contains invalid UTF-8"))}
@@ -189,7 +226,8 @@ func (r *Rules) addNote(p *Policy, text string) {
 	r.Notes = append(r.Notes, Note{p.Namespace, p.Name, text})
 }
 
-// add translates one policy and puts it where its action and its dry-run annotation say.
+// addPolicy translates p and adds its rules to the set that its action and
+// dry-run annotation select.
 func (r *Rules) addPolicy(p *Policy, t *Target) error {
 	var pair *Pair
 	var action rbacv3.RBAC_Action
@@ -206,10 +244,12 @@ func (r *Rules) addPolicy(p *Policy, t *Target) error {
 	return r.translatePolicy(p, t, pair.ensureRules(r.isDryRun(p), action), "")
 }
 
-// dryRun reads the annotation. A value that is not a boolean does not make a dry run: istiod logs it and enforces.
+// isDryRun reports whether p is a dry run according to its annotation. If the
+// value is not a boolean, istiod logs it and enforces the policy, so isDryRun
+// adds a note and returns false.
 func (r *Rules) isDryRun(p *Policy) bool {
 	text, ok := p.Annotations[DryRun]
-	if !ok || r.forZtunnel { // what it gets of dry runs, it enforces
+	if !ok || r.forZtunnel { // ztunnel enforces any dry run it receives
 		return false
 	}
 	dry, err := strconv.ParseBool(text)
@@ -219,7 +259,8 @@ func (r *Rules) isDryRun(p *Policy) bool {
 	return dry
 }
 
-// of returns the rules to add to, and makes them where there were none.
+// ensureRules returns the shadow rules of p if dryRun is set, and the enforced
+// rules otherwise. It creates them with the given action if they are nil.
 func (p *Pair) ensureRules(dryRun bool, action rbacv3.RBAC_Action) *rbacv3.RBAC {
 	rules := &p.Enforced
 	if dryRun {
@@ -231,7 +272,8 @@ func (p *Pair) ensureRules(dryRun bool, action rbacv3.RBAC_Action) *rbacv3.RBAC 
 	return *rules
 }
 
-// translate adds the rules of a policy under their keys, with a prefix.
+// translatePolicy translates each rule of p and stores it in into, under the
+// rule's key preceded by prefix.
 func (r *Rules) translatePolicy(p *Policy, t *Target, into *rbacv3.RBAC, prefix string) error {
 	if len(p.Spec.GetRules()) == 0 {
 		into.Policies[prefix+p.ruleKey(0)] = neverMatchingPolicy()
@@ -265,13 +307,17 @@ func (r *Rules) translatePolicy(p *Policy, t *Target, into *rbacv3.RBAC, prefix 
 	return nil
 }
 
-// key is the name that a rule has in Envoy's configuration, logs and response code details.
+// ruleKey returns the name of the given rule of p in Envoy's configuration,
+// logs and response code details.
 func (p *Policy) ruleKey(rule int) string {
 	return fmt.Sprintf("ns[%s]-policy[%s]-rule[%d]", p.Namespace, p.Name, rule)
 }
 
-// never is what becomes of a policy without rules: under ALLOW it denies everything, under DENY nothing. An empty rule
-// list would be lost beside the rules of other policies; a policy that never matches shows in logs that there is one.
+// neverMatchingPolicy returns the RBAC policy that is generated for an
+// AuthorizationPolicy without rules. With action ALLOW it denies everything,
+// and with DENY it denies nothing. An empty rule list would be lost among the
+// rules of other policies, whereas a policy that never matches shows in logs
+// that the AuthorizationPolicy exists.
 func neverMatchingPolicy() *rbacv3.Policy {
 	return &rbacv3.Policy{
 		Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_NotRule{NotRule: anyPermission()}}},

@@ -13,8 +13,10 @@ import (
 	networkextauthzv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/ext_authz/v3"
 )
 
-// Names that tie an ext_authz filter to the RBAC filter before it: the RBAC filter writes the key of the policy that
-// matches as metadata, and ext_authz asks its provider only where the key begins with its prefix.
+// These names link an ext_authz filter to the preceding RBAC filter. The RBAC
+// filter writes the key of the matching policy to dynamic metadata, and
+// ext_authz calls its provider only if that key starts with the provider's
+// prefix.
 const (
 	customPolicyPrefix      = "istio-ext-authz"
 	customStatPrefix        = "istio_ext_authz_"
@@ -27,28 +29,35 @@ const (
 	multipleProvidersEnvVar = "PILOT_ENABLE_MULTIPLE_CUSTOM_AUTHZ_PROVIDERS"
 )
 
-// Custom is what the policies of action CUSTOM with one extension provider become: rules that are only evaluated
-// (Shadow), and a filter that asks the provider about what they match.
+// Custom is the configuration generated for the CUSTOM policies of one
+// extension provider. It consists of shadow rules, which are evaluated but not
+// enforced, and an ext_authz filter that calls the provider for the requests
+// that match them.
 //
-// Two peculiarities of istiod are kept. A provider that cannot be asked leaves no filter, and its policies' rules are
-// enforced as DENY. And dry-run policies are enforced as DENY rules too since 1.30 (before, they were left out); Rules.Notes
-// names them.
+// Two quirks of istiod are reproduced. If the provider is unusable, there is no
+// ext_authz filter, and the rules of its policies are enforced as DENY rules.
+// Since 1.30, dry-run CUSTOM policies are also enforced as DENY rules; earlier
+// releases ignore them. Rules.Notes lists the affected policies.
 type Custom struct {
 	Pair
 	// Provider is the name of the extension provider.
 	Provider string
-	// Bad says why the provider cannot be asked; "" when it can.
+	// Bad is the reason why the provider is unusable, or empty if it is usable.
 	Bad string
-	// HTTP and Network ask the provider, on chains of their kind; nil for a bad provider.
+	// HTTP and Network are the ext_authz configurations that call the provider
+	// on HTTP and TCP filter chains, respectively. Both are nil if the provider
+	// is unusable.
 	HTTP    *httpextauthzv3.ExtAuthz
 	Network *networkextauthzv3.ExtAuthz
 }
 
-// addCustom translates the policies of action CUSTOM that apply.
+// addCustom translates policies, the CUSTOM policies that apply to t, and
+// appends the result to r.Custom.
 func (r *Rules) addCustom(policies []*Policy, t *Target) error {
 	groups := map[string]*customGroup{}
 	for _, p := range policies {
-		// Before 1.30 all policies are one group, which can have one provider.
+		// Before 1.30, all policies form one group, which supports only one
+		// provider.
 		name, key, prefix := p.Spec.GetProvider().GetName(), "", customPolicyPrefix+"-"
 		if t.Version.groupsByProvider() {
 			key = name
@@ -86,7 +95,9 @@ func (r *Rules) addCustom(policies []*Policy, t *Target) error {
 	return nil
 }
 
-// customGroup is the policies that share a filter, as they are written: what is to be enforced, and dry runs.
+// A customGroup holds the CUSTOM policies that share one ext_authz filter. Its
+// rules are split into enforced and dry-run rules as the policies specify,
+// before istiod's quirks are applied.
 type customGroup struct {
 	providers []string // sorted
 	rules     Pair
@@ -100,8 +111,9 @@ func insertSorted(sorted []string, s string) []string {
 	return slices.Insert(sorted, i, s)
 }
 
-// custom makes the filters of a group, one of those named. It is nil where istiod makes none: for a provider over HTTP on
-// a TCP port.
+// buildFilters returns the filter configuration for g. The argument groups
+// lists the names of all groups of the target. It returns nil if istiod
+// generates no filter, which is the case for an HTTP provider on a TCP port.
 func (g *customGroup) buildFilters(providers map[string]*extAuthzProvider, groups []string, t *Target) *Custom {
 	c := &Custom{Provider: g.providers[0]}
 	p := providers[c.Provider]
@@ -144,7 +156,8 @@ func (g *customGroup) buildFilters(providers map[string]*extAuthzProvider, group
 	return c
 }
 
-// noteProvider says what becomes of a policy whose provider is not asked.
+// noteUnusableProvider records a note or a skip reason for the CUSTOM policy p
+// if its provider is not called.
 func (r *Rules) noteUnusableProvider(p *Policy, t *Target) {
 	name := p.Spec.GetProvider().GetName()
 	for i := range r.Custom {
@@ -157,11 +170,12 @@ func (r *Rules) noteUnusableProvider(p *Policy, t *Target) {
 			return
 		}
 	}
-	// Every other provider has a filter.
+	// Only an HTTP provider on a TCP port has no entry in r.Custom.
 	r.addSkipped(p, fmt.Sprintf("extension provider %q uses HTTP, so istiod does not apply it to TCP ports", name))
 }
 
-// badRules denies what the rules match, under other names.
+// denyRulesForBadProvider returns DENY rules that match the same requests as
+// rules. Each policy name gets istiod's suffix for an unusable provider.
 func denyRulesForBadProvider(rules *rbacv3.RBAC) *rbacv3.RBAC {
 	out := &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: map[string]*rbacv3.Policy{}}
 	for key, p := range rules.GetPolicies() {
@@ -170,7 +184,9 @@ func denyRulesForBadProvider(rules *rbacv3.RBAC) *rbacv3.RBAC {
 	return out
 }
 
-// enabledBy is the condition of an ext_authz filter: the RBAC filter of that name has found a policy with the prefix.
+// extAuthzCondition returns the metadata matcher that enables an ext_authz
+// filter. It matches if the named RBAC filter matched a policy whose key starts
+// with policyPrefix.
 func extAuthzCondition(filter, policyPrefix string) *matcherv3.MetadataMatcher {
 	return metadataMatcher(filter, []string{customMetadataKey}, stringValueMatcher(prefixMatcher(policyPrefix)))
 }

@@ -27,7 +27,8 @@ func parseProviders(t *testing.T, providers ...string) []*extensionProvider {
 	return out
 }
 
-// ask is a policy that has a provider asked about one port.
+// customPolicy returns a CUSTOM policy that delegates requests for port 80 to
+// the named provider.
 func customPolicy(provider string) Policy {
 	return Policy{Namespace: "default", Name: "ask", Spec: &securityv1beta1.AuthorizationPolicy{
 		TargetRefs: []*typev1beta1.PolicyTargetReference{{Kind: "Service", Name: "helloworld"}},
@@ -43,13 +44,15 @@ func customPolicy(provider string) Policy {
 
 var helloworldTarget = Target{Objects: []Object{{Kind: "Service", Namespace: "default", Name: "helloworld"}}}
 
-// What makes a provider one that cannot be asked. Everything that its policies match is denied then, and the reason is told.
+// TestUnusableProviders verifies which configurations make a provider unusable.
+// The requests that match its policies are then denied, and a note reports the
+// reason.
 func TestUnusableProviders(t *testing.T) {
 	const good = `{"name": "p", "envoyExtAuthzGrpc": {"service": "a.b", "port": 1}}`
 	for _, c := range []struct {
 		version   Version
 		providers []string
-		want      string // "" for a provider that is asked
+		want      string // empty if the provider is usable
 	}{
 		{Newest, []string{good}, ""},
 		{
@@ -130,7 +133,8 @@ func TestUnusableProviders(t *testing.T) {
 	}
 }
 
-// A provider's service is a host name, an address, or a host name behind its namespace.
+// TestValidateServiceName verifies that a provider's service must be a host
+// name, an IP address, or of the form namespace/hostname.
 func TestValidateServiceName(t *testing.T) {
 	for service, ok := range map[string]bool{
 		"a": true, "a.b-c.D9": true, "a.b.": true, "10.0.0.1": true, "::1": true, "ns/a.b": true, "*/a.b": true,
@@ -149,7 +153,8 @@ func TestValidateServiceName(t *testing.T) {
 	}
 }
 
-// From 1.30 a provider's name becomes part of keys, and must be a DNS label.
+// TestProviderNameValidation verifies that a provider's name must be a DNS
+// label from 1.30 on, when it becomes part of policy keys.
 func TestProviderNameValidation(t *testing.T) {
 	for name, ok := range map[string]bool{
 		"a-1": true, "A": false, "a.b": false, "-a": false, "a-": false, strings.Repeat("a", 63): true,
@@ -178,7 +183,8 @@ func noteTexts(r *Rules) (out []string) {
 	return out
 }
 
-// A chain says whom to ask, and denies where nobody can be asked.
+// TestCustomChain verifies that a chain reports the provider to call for a
+// matching request, and denies the request if the provider is unusable.
 func TestCustomChain(t *testing.T) {
 	target := helloworldTarget
 	target.Providers = parseProviders(t, `{"name": "p", "envoyExtAuthzGrpc": {"service": "a.b", "port": 1}}`)
@@ -218,7 +224,8 @@ func TestCustomChain(t *testing.T) {
 	}
 }
 
-// Text that is not UTF-8 cannot be sent, and is refused rather than left out.
+// TestInvalidUTF8IsRejected verifies that a policy with invalid UTF-8, which
+// cannot be sent over xDS, causes an error instead of being skipped.
 func TestInvalidUTF8IsRejected(t *testing.T) {
 	p := customPolicy("p")
 	p.Spec.Rules[0].To[0].Operation.Paths = []string{"/\xff"}
@@ -232,7 +239,8 @@ func TestInvalidUTF8IsRejected(t *testing.T) {
 	}
 }
 
-// A provider is checked by itself too, where the hosts of the mesh are not known.
+// TestMalformedProviders verifies that providers are validated even if the
+// hosts of the mesh are not known.
 func TestMalformedProviders(t *testing.T) {
 	notText := parseProviders(t, `{"name": "p", "envoyExtAuthzHttp": {"service": "a.b", "port": 1}}`)
 	notText[0].GetEnvoyExtAuthzHttp().HeadersToUpstreamOnAllow = []string{"\xff"}
@@ -250,7 +258,8 @@ func TestMalformedProviders(t *testing.T) {
 	}
 }
 
-// Before 1.30 the policies of several providers are one group, which is of none of them.
+// TestSeveralProvidersInOneGroup verifies that, before 1.30, policies with
+// different providers form one unusable group without a provider.
 func TestSeveralProvidersInOneGroup(t *testing.T) {
 	target := helloworldTarget
 	target.Version = V127
@@ -260,7 +269,8 @@ func TestSeveralProvidersInOneGroup(t *testing.T) {
 	}
 }
 
-// A dry run of which no rule is left makes no rules to enforce.
+// TestEmptyCustomDryRunEnforcesNothing verifies that a dry-run CUSTOM policy
+// whose rules are all dropped produces no enforced rules.
 func TestEmptyCustomDryRunEnforcesNothing(t *testing.T) {
 	target := helloworldTarget
 	target.Providers, target.Unvalidated = parseProviders(t,
@@ -273,7 +283,9 @@ func TestEmptyCustomDryRunEnforcesNothing(t *testing.T) {
 	}
 }
 
-// Each list of headers counts by itself, and a provider without any has no empty message in their place.
+// TestProviderHeaderLists verifies that each header list of an HTTP provider is
+// translated independently, and that no empty message is generated if there are
+// no lists.
 func TestProviderHeaderLists(t *testing.T) {
 	a := headerNameMatchers([]string{"a"})
 	type response = httpextauthzv3.AuthorizationResponse

@@ -1,42 +1,58 @@
-// Package istio makes of Istio's AuthorizationPolicy and RequestAuthentication objects the Envoy configuration that istiod
-// makes of them for an ambient waypoint, and tells who enforces a policy.
+// Package istio translates Istio AuthorizationPolicy and RequestAuthentication
+// objects into the Envoy configuration that istiod generates for an ambient
+// waypoint. It also determines which proxies enforce a policy.
 //
 //	rules, err := istio.Compile(policies, istio.Target{
 //		Gateway: istio.Object{Namespace: "default", Name: "waypoint"},
 //		Objects: []istio.Object{{Kind: "Service", Namespace: "default", Name: "helloworld"}},
 //	})
-//	chain, err := rules.Chain()    // compiled, to decide with
+//	chain, err := rules.Chain()    // compiled for evaluation
 //	filters := rules.HTTPFilters() // or as protobuf, for xDS
 //
 //	jwt, err := istio.Authenticate(requestAuthentications, target)
 //	enforcement := mesh.WhoEnforces(&policy)
 //
-// A [Target] is one filter chain of a waypoint: of a service's port, or of traffic to workloads. A waypoint does not look at
-// workload selectors: a policy applies to it by targetRefs alone.
+// A [Target] is one filter chain of a waypoint, either for a service port or
+// for traffic to workloads. A waypoint ignores workload selectors, so a policy
+// applies to it only through targetRefs.
 //
-// # What it promises
+// # Guarantees
 //
-//   - The output equals that of istiod's own builder: byte for byte, once keys of maps are sorted. Differences between
-//     releases are selected by [Version]. e2e/istiod tests it against the builders of 1.24.0, 1.27.0 and the main branch of November
-//     2026, which became 1.32; for the releases between, where a change came in was read off their sources.
-//   - What the API server would refuse is an error that names policy and field (see Target.Unvalidated for the other way), and so is
-//     a path template that it takes and Envoy does not. Not so what is harmless: DENY and CUSTOM policies without rules, and a dry run that istiod does not follow, which is enforced.
-//   - Nothing is left out in silence: [Rules.Skipped] lists policies that do not apply, each with the reason, and the parts
-//     of policies that istiod leaves out; [Rules.Notes] those that apply otherwise than they are written.
-//   - The result depends on its arguments only, and nothing of them is changed.
+//   - The output is identical to that of istiod's own builder, byte for byte
+//     once map keys are sorted. [Version] selects the istiod release. The tests
+//     in e2e/istiod compare the output with the builders of 1.24.0, 1.27.0 and
+//     the main branch of November 2026, which became 1.32. For the releases in
+//     between, the first release with each change was determined from Istio's
+//     sources.
+//   - A policy that the API server would reject causes an error that names the
+//     policy and the field, unless Target.Unvalidated is set. So does a path
+//     template that the API server accepts but Envoy rejects. Harmless
+//     violations are accepted: DENY and CUSTOM policies without rules, and a
+//     dry-run annotation that istiod ignores, in which case the policy is
+//     enforced.
+//   - Nothing is omitted silently. [Rules.Skipped] lists the policies that do
+//     not apply and the parts of policies that istiod drops, each with a
+//     reason. [Rules.Notes] lists the policies that are applied differently
+//     than they are written.
+//   - Results depend only on the arguments, which are never modified.
 //
-// # What a TCP port does with HTTP attributes
+// # HTTP attributes on TCP ports
 //
-// It does not see them. A rule of an ALLOW policy goes as a whole; in DENY, AUDIT and CUSTOM only the attribute goes, and the
-// rule matches more. Both err on the strict side.
+// HTTP attributes are not available on a TCP port. An ALLOW rule that uses one
+// is dropped entirely. In a DENY, AUDIT or CUSTOM rule only the attribute is
+// dropped, so the rule matches more connections. Both behaviors err on the
+// strict side.
 //
-// # Where an older istiod is unsafe
+// # Unsafe behavior of older istiod releases
 //
-// Releases before 1.28.7 and 1.29.3 put names into regular expressions without quoting, so that "my.app" also stands for
-// "myXapp". Asked for such a release the same is made, since that is what its waypoints enforce, and a note says so.
+// Releases before 1.28.7 and 1.29.3 insert names into regular expressions
+// without escaping them, so "my.app" also matches "myXapp". For such a release
+// this package generates the same expression, because its waypoints enforce
+// that expression, and adds a note.
 //
-// # Where istiod is not followed
+// # Differences from istiod
 //
-// A key set that could not be fetched is an error before 1.27.8, 1.28.5 and 1.29.1: istiod then sent a key whose private half
-// is in its source.
+// For releases before 1.27.8, 1.28.5 and 1.29.1, a JWKS that could not be
+// fetched is an error. In that situation those releases send a placeholder key
+// whose private key is published in istiod's source code.
 package istio

@@ -8,20 +8,29 @@ import (
 	securityv1beta1 "istio.io/api/security/v1beta1"
 )
 
-// gatewayNameLabel is on the pods of a Gateway, of whatever class.
+// gatewayNameLabel is the label that identifies the pods of a Gateway of any
+// class.
 const gatewayNameLabel = "gateway.networking.k8s.io/gateway-name"
 
-// eastWestClass is that of gateways between clusters, which look at no policy of a namespace.
+// eastWestClass is the GatewayClass of gateways between clusters, which ignore
+// namespace-wide policies.
 const eastWestClass = "istio-east-west"
 
-// WhoEnforces tells who enforces a policy, and what is likely not meant. It does not check the policy itself: Compile does.
+// WhoEnforces returns the proxies that enforce p, and any likely
+// misconfigurations in how p is attached. It does not validate the policy
+// itself; [Compile] does that.
 //
-// It takes istiod's settings as they are by default. With ENABLE_LAYERED_WAYPOINT_AUTHORIZATION_POLICIES a waypoint also
-// enforces, for connections to itself and without HTTP attributes, the policies that select its pod.
+// WhoEnforces assumes istiod's default settings. With
+// ENABLE_LAYERED_WAYPOINT_AUTHORIZATION_POLICIES, a waypoint also enforces the
+// policies that select its pod, for connections to the waypoint itself and
+// without HTTP attributes.
 func (m *Mesh) WhoEnforces(p *Policy) Enforcement { return m.Enforcements()(p) }
 
-// Enforcements is WhoEnforces for many policies: the mesh is gone through once, and then each question costs what its policy is about. The mesh must not
-// change meanwhile. What is returned is not safe for concurrent use.
+// Enforcements returns a function that is equivalent to [Mesh.WhoEnforces] but
+// faster for many policies. It indexes the mesh once, so that the cost of each
+// call depends only on the objects that the policy affects. The mesh must not
+// be modified while the function is in use. The function is not safe for
+// concurrent use.
 func (m *Mesh) Enforcements() func(*Policy) Enforcement {
 	x := m.buildIndex()
 	return func(p *Policy) Enforcement { return x.analyzePolicy(p) }
@@ -50,14 +59,15 @@ func (x *meshIndex) analyzePolicy(p *Policy) Enforcement {
 	return e.result
 }
 
-// enquiry is the question about one policy.
+// An enforcementQuery holds the state for determining which proxies enforce one
+// policy.
 type enforcementQuery struct {
 	mesh          *meshIndex
 	policy        *Policy
 	version       Version
 	rootNamespace string
 	result        Enforcement
-	seenEnforcers map[EnforcedBy]bool // what out.By has
+	seenEnforcers map[EnforcedBy]bool // the entries of result.By
 }
 
 func (e *enforcementQuery) action() securityv1beta1.AuthorizationPolicy_Action {
@@ -68,9 +78,9 @@ func (e *enforcementQuery) isAllow() bool {
 	return e.action() == securityv1beta1.AuthorizationPolicy_ALLOW
 }
 
-// dryRun tells whether the policy is only to be evaluated.
+// isDryRun reports whether the policy is annotated as a dry run.
 func (e *enforcementQuery) isDryRun() bool {
-	dry, _ := strconv.ParseBool(e.policy.Annotations[DryRun]) // anything else counts as false
+	dry, _ := strconv.ParseBool(e.policy.Annotations[DryRun]) // an invalid value means false
 	return dry
 }
 
@@ -98,10 +108,12 @@ func (w *Workload) object() Object {
 	return Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name}
 }
 
-// IsWaypoint tells whether it is a waypoint, and no ingress or egress gateway.
+// IsWaypoint reports whether g is a waypoint, as opposed to an ingress or
+// egress gateway.
 func (g *Gateway) IsWaypoint() bool { return g.Class == "" || g.Class == WaypointClass }
 
-// Takes tells whether a waypoint is for traffic of a kind: service or workload.
+// Takes reports whether the waypoint g handles the given kind of traffic, which
+// is "service" or "workload".
 func (g *Gateway) Takes(traffic string) bool {
 	switch g.For {
 	case "", "service":
@@ -112,7 +124,8 @@ func (g *Gateway) Takes(traffic string) bool {
 	return g.For == traffic
 }
 
-// identity is the SPIFFE identity of a gateway, without its trust domain.
+// identity returns the namespace and service account of the gateway's SPIFFE
+// identity.
 func (g *Gateway) identity() (namespace, account string) {
 	if g.ServiceAccount == "" {
 		return g.Namespace, g.Name
@@ -120,13 +133,15 @@ func (g *Gateway) identity() (namespace, account string) {
 	return g.Namespace, g.ServiceAccount
 }
 
-// principal is the identity as a policy writes it in a mesh whose trust domain has no other name.
+// principal returns the gateway's identity as it is written in a policy, using
+// the default trust domain cluster.local.
 func (g *Gateway) principal() string {
 	ns, sa := g.identity()
 	return fmt.Sprintf("cluster.local/ns/%s/sa/%s", ns, sa)
 }
 
-// subset tells whether the labels have all that the selector wants.
+// matchesLabels reports whether labels contains every key and value in
+// selector.
 func matchesLabels(selector, labels map[string]string) bool {
 	for k, v := range selector {
 		if got, ok := labels[k]; !ok || got != v {
@@ -136,7 +151,8 @@ func matchesLabels(selector, labels map[string]string) bool {
 	return true
 }
 
-// ports sorts a service's ports by what a waypoint sees on them.
+// portsByProtocol returns the service's port numbers, split into those that a
+// waypoint treats as HTTP and as TCP.
 func (s *Service) portsByProtocol() (http, tcp []uint16) {
 	for _, p := range s.Ports {
 		if p.HTTP {

@@ -5,18 +5,19 @@ import (
 	"slices"
 )
 
-// meshIndex is a mesh of which objects are found by what is asked about them, and of which it is remembered what many policies ask. So a question about
-// one policy costs what the policy is about, and not the whole mesh.
+// A meshIndex is a [Mesh] with lookup tables, and with caches for results that
+// many policies need. With it, the cost of analyzing one policy depends on the
+// objects that the policy affects and not on the size of the mesh.
 type meshIndex struct {
 	*Mesh
-	gateways            map[string]*Gateway   // by namespace/name
-	gatewaysByName      map[string]*Gateway   // by name alone, the first
-	servicesByNamespace map[string][]*Service // by namespace
-	servicesByName      map[string]*Service   // by kind/name, the last
+	gateways            map[string]*Gateway // by namespace/name
+	gatewaysByName      map[string]*Gateway // by name only; the first one wins
+	servicesByNamespace map[string][]*Service
+	servicesByName      map[string]*Service // by kind/name; the last one wins
 	servicesByWaypoint  map[*Gateway][]*Service
-	workloadWaypoints   map[string]bool // gateways that workloads are led through, by namespace/name
+	workloadWaypoints   map[string]bool // waypoints in use, by namespace/name
 	workloads           labelIndex[*Workload]
-	policies            labelIndex[*Policy] // those without targetRefs
+	policies            labelIndex[*Policy] // policies without targetRefs
 	servicesByWorkload  map[*Workload][]*Service
 	serviceOrder        map[*Service]int
 
@@ -26,18 +27,20 @@ type meshIndex struct {
 	admissionCache  map[admissionKey]bool
 }
 
-// admission is the question whether ALLOW policies of a whole namespace let a gateway in.
+// An admissionKey identifies a cached result for whether the namespace-wide
+// ALLOW policies of a namespace allow a gateway as a client.
 type admissionKey struct {
 	gateway   *Gateway
 	namespace string
 }
 
-// byLabels has things of a namespace by one of their labels, and those without any.
+// A labelIndex groups objects by namespace, and within each namespace by label.
+// Objects without labels are listed separately.
 type labelIndex[T any] map[string]*namespaceEntries[T]
 
 type namespaceEntries[T any] struct {
 	all, unlabeled []T
-	byLabel        map[string][]T // such as app=cart
+	byLabel        map[string][]T // keys have the form app=cart
 }
 
 func (b labelIndex[T]) forNamespace(namespace string) *namespaceEntries[T] {
@@ -57,7 +60,7 @@ func (m *Mesh) buildIndex() *meshIndex {
 		restrictedCache: map[*Workload]bool{}, bypassableCache: map[*Gateway][]*Service{},
 		tcpServices: map[*Gateway][]*Service{}, admissionCache: map[admissionKey]bool{},
 	}
-	for i := len(m.Gateways) - 1; i >= 0; i-- { // of two of a name the first counts
+	for i := len(m.Gateways) - 1; i >= 0; i-- { // the first gateway with a name wins
 		g := &m.Gateways[i]
 		x.gateways[g.Namespace+"/"+g.Name], x.gatewaysByName[g.Name] = g, g
 	}
@@ -105,7 +108,8 @@ func (m *Mesh) buildIndex() *meshIndex {
 
 func (x *meshIndex) gateway(namespace, name string) *Gateway { return x.gateways[namespace+"/"+name] }
 
-// waypointOf is the waypoint that a service's traffic is led through; nil where it is not.
+// waypointOf returns the waypoint that handles the traffic to s, or nil if
+// there is none.
 func (x *meshIndex) waypointOf(s *Service) *Gateway {
 	if s.Waypoint == nil {
 		return nil
@@ -117,7 +121,7 @@ func (x *meshIndex) waypointOf(s *Service) *Gateway {
 	return g
 }
 
-// selectedBy are the workloads of a service.
+// workloadsOf returns the workloads that the selector of s matches.
 func (x *meshIndex) workloadsOf(s *Service) []*Workload {
 	if len(s.Selector) == 0 {
 		return nil
@@ -125,7 +129,8 @@ func (x *meshIndex) workloadsOf(s *Service) []*Workload {
 	return x.workloadsWithLabels(s.Namespace, s.Selector)
 }
 
-// withLabels are the workloads of a namespace that have all of some labels.
+// workloadsWithLabels returns the workloads in namespace that have all of the
+// given labels.
 func (x *meshIndex) workloadsWithLabels(namespace string, labels map[string]string) []*Workload {
 	in := x.workloads.forNamespace(namespace)
 	candidates := in.all
@@ -143,7 +148,8 @@ func (x *meshIndex) workloadsWithLabels(namespace string, labels map[string]stri
 	return out
 }
 
-// covered are the workloads that the policy is for, in the order of the mesh.
+// selectedWorkloads returns the workloads that the policy applies to, in the
+// order of Mesh.Workloads.
 func (e *enforcementQuery) selectedWorkloads() []*Workload {
 	var all []*Workload
 	if e.policy.Namespace != e.rootNamespace {
@@ -156,7 +162,8 @@ func (e *enforcementQuery) selectedWorkloads() []*Workload {
 	return slices.DeleteFunc(all, func(w *Workload) bool { return !e.selectsWorkload(w) })
 }
 
-// servicesInScope are those of the namespaces in which the policy counts.
+// servicesInScope returns the services in the policy's namespace, or all
+// services if the policy is in the root namespace.
 func (e *enforcementQuery) servicesInScope() []*Service {
 	if e.policy.Namespace != e.rootNamespace {
 		return e.mesh.servicesByNamespace[e.policy.Namespace]
@@ -168,7 +175,9 @@ func (e *enforcementQuery) servicesInScope() []*Service {
 	return all
 }
 
-// guarding are the policies without targetRefs that may be for a workload by its labels; those for all of its namespace come by themselves.
+// candidatePolicies returns the policies without targetRefs that may apply to
+// w. The result selecting lists those that select one of the workload's labels.
+// The result plain lists those without selector labels, grouped by namespace.
 func (e *enforcementQuery) candidatePolicies(w *Workload) (selecting []*Policy, plain [][]*Policy) {
 	scopes := []string{w.Namespace}
 	if w.Namespace != e.rootNamespace {

@@ -12,7 +12,9 @@ const (
 	auditAction  = securityv1beta1.AuthorizationPolicy_AUDIT
 )
 
-// selected answers for a policy without targetRefs: for the workloads of its selector, of its namespace, or of the mesh.
+// checkSelector analyzes a policy without targetRefs. Such a policy applies to
+// the workloads that its selector matches or, without a selector, to its whole
+// namespace or the whole mesh.
 func (e *enforcementQuery) checkSelector() {
 	if SelectsNobody(e.policy.Spec.GetSelector()) {
 		e.addTrap(trapEmptySelector, "selector")
@@ -49,7 +51,7 @@ func (e *enforcementQuery) checkSelector() {
 	case e.mesh.Partial || len(e.mesh.Workloads) == 0:
 		where := e.policy.Namespace
 		if where == e.rootNamespace {
-			where = "" // it is for all of the mesh
+			where = "" // the policy is mesh-wide
 		}
 		e.addUnknown(Object{Kind: "Workload", Namespace: where})
 	case e.policy.Spec.GetSelector() != nil:
@@ -64,7 +66,9 @@ func (e *enforcementQuery) checkSelector() {
 	e.checkWaypointsInScope(covered)
 }
 
-// gatewaysInScope answers for ingress and egress gateways, which take a policy of a whole namespace or mesh as any pod does.
+// checkGatewaysInScope records the ingress and egress gateways in the policy's
+// scope. Like any other pod, they enforce namespace-wide and mesh-wide
+// policies.
 func (e *enforcementQuery) checkGatewaysInScope() {
 	for i := range e.mesh.Gateways {
 		g := &e.mesh.Gateways[i]
@@ -81,17 +85,18 @@ func (e *enforcementQuery) checkGatewaysInScope() {
 	}
 }
 
-// inScope tells whether the policy counts in a namespace at all.
+// isInScope reports whether the policy can apply to workloads in namespace.
 func (e *enforcementQuery) isInScope(namespace string) bool {
 	return e.policy.Namespace == namespace || e.policy.Namespace == e.rootNamespace
 }
 
-// covers tells whether the policy is for a workload.
+// selectsWorkload reports whether the policy applies to w.
 func (e *enforcementQuery) selectsWorkload(w *Workload) bool {
 	return e.isInScope(w.Namespace) && w.IsSelectedBy(e.policy.Spec.GetSelector())
 }
 
-// gatewayOf is the gateway that a workload is a pod of; nil for any other workload.
+// gatewayOf returns the Gateway whose pod w is, or nil if w does not belong to
+// a Gateway.
 func (e *enforcementQuery) gatewayOf(w *Workload) *Gateway {
 	name, ok := w.Labels[gatewayNameLabel]
 	if !ok {
@@ -100,7 +105,8 @@ func (e *enforcementQuery) gatewayOf(w *Workload) *Gateway {
 	return e.mesh.gateway(w.Namespace, name)
 }
 
-// ztunnel answers for the workloads that a ztunnel is for.
+// checkZtunnel analyzes how ztunnel enforces the policy for the given ambient
+// workloads.
 func (e *enforcementQuery) checkZtunnel(workloads []*Workload) {
 	if e.action() == customAction || e.action() == auditAction {
 		e.addTrap(trapActionAtZtunnel, "action", e.action(), joinWorkloadNames(workloads))
@@ -139,12 +145,13 @@ func (e *enforcementQuery) checkZtunnel(workloads []*Workload) {
 	}
 }
 
-// waypointsInScope warns of the services that the policy seems to guard and whose waypoint does not look at it. Behind the
-// waypoint the workloads' ztunnels do, but what they see is the waypoint as the client.
+// checkWaypointsInScope reports the services that the policy appears to protect
+// but whose waypoint ignores it. The ztunnels of the workloads behind the
+// waypoint do enforce the policy, but they see the waypoint as the client.
 func (e *enforcementQuery) checkWaypointsInScope(workloads []*Workload) {
 	var gateways []*Gateway
 	services := map[*Gateway][]Object{}
-	ambient := map[*Gateway][]*Workload{} // behind each of them
+	ambient := map[*Gateway][]*Workload{} // ambient workloads behind each waypoint
 	note := func(g *Gateway, o Object) {
 		if !slices.Contains(gateways, g) {
 			gateways = append(gateways, g)
@@ -202,7 +209,9 @@ func (e *enforcementQuery) checkWaypointsInScope(workloads []*Workload) {
 	}
 }
 
-// seenAs warns where the rules are about clients and the client that is seen is the waypoint.
+// checkWaypointAsClient reports the pitfalls that arise if the policy's rules
+// test the client, because the ztunnels of workloads see the waypoint g as the
+// client.
 func (e *enforcementQuery) checkWaypointAsClient(g *Gateway, workloads []*Workload) {
 	if e.isAllow() {
 		if !e.isGatewayAllowedByAll(g, workloads) {
@@ -224,14 +233,15 @@ func (e *enforcementQuery) checkWaypointAsClient(g *Gateway, workloads []*Worklo
 	}
 }
 
-// admits tells whether the policy may let a gateway through as a client.
+// allowsGateway reports whether a rule of the policy may allow g as a client.
 func (e *enforcementQuery) allowsGateway(g *Gateway) bool {
 	return slices.ContainsFunc(e.policy.Spec.GetRules(), func(r *securityv1beta1.Rule) bool {
 		return !effectAtZtunnel(r, true).neverMatches && mayMatchGateway(r, e.policy.Namespace, g, true)
 	})
 }
 
-// admitsAnywhere tells whether this policy, or another ALLOW policy for each of the workloads, lets a gateway through.
+// isGatewayAllowedByAll reports whether g is allowed as a client of every one
+// of workloads, either by this policy or by another ALLOW policy.
 func (e *enforcementQuery) isGatewayAllowedByAll(g *Gateway, workloads []*Workload) bool {
 	if e.allowsGateway(g) {
 		return true
@@ -244,7 +254,8 @@ func (e *enforcementQuery) isGatewayAllowedByAll(g *Gateway, workloads []*Worklo
 	return true
 }
 
-// admitted tells whether some ALLOW policy for a workload lets a gateway through.
+// isGatewayAllowedBy reports whether some ALLOW policy for the workload w
+// allows g as a client.
 func (e *enforcementQuery) isGatewayAllowedBy(g *Gateway, w *Workload) bool {
 	admits := func(p *Policy) bool { return e.withPolicy(p).isEnforcedAllowFor(w) && e.withPolicy(p).allowsGateway(g) }
 	selecting, plain := e.candidatePolicies(w)
@@ -252,7 +263,9 @@ func (e *enforcementQuery) isGatewayAllowedBy(g *Gateway, w *Workload) bool {
 		return true
 	}
 	for i, list := range plain {
-		// A policy without labels is for all workloads of the namespace, save that an empty selector is for none that a ztunnel is for.
+		// A policy without selector labels applies to all workloads in the
+		// namespace, except that an empty selector matches no ambient workload.
+		// The cache key therefore includes the mode.
 		key := admissionKey{g, fmt.Sprint(w.Namespace, i, w.Mode)}
 		found, known := e.mesh.admissionCache[key]
 		if !known {
@@ -266,12 +279,13 @@ func (e *enforcementQuery) isGatewayAllowedBy(g *Gateway, w *Workload) bool {
 	return false
 }
 
-// about is the same question about another policy.
+// withPolicy returns a new query for policy p on the same mesh.
 func (e *enforcementQuery) withPolicy(p *Policy) *enforcementQuery {
 	return &enforcementQuery{mesh: e.mesh, policy: p, version: e.version, rootNamespace: e.rootNamespace}
 }
 
-// guards tells whether the policy, which has no targetRefs, is an ALLOW policy that the ztunnel or sidecar of a workload enforces.
+// isEnforcedAllowFor reports whether the policy, which must not have
+// targetRefs, is an ALLOW policy that the ztunnel or sidecar of w enforces.
 func (e *enforcementQuery) isEnforcedAllowFor(w *Workload) bool {
 	return e.isAllow() && !e.isDryRun() && e.selectsWorkload(w)
 }

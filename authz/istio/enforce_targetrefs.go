@@ -8,7 +8,8 @@ import (
 	typev1beta1 "istio.io/api/type/v1beta1"
 )
 
-// attached answers for a policy with targetRefs: waypoints and other gateways look at these, ztunnels and sidecars do not.
+// checkTargetRefs analyzes a policy that has targetRefs. Waypoints and other
+// gateways enforce such policies, but ztunnels and sidecars do not.
 func (e *enforcementQuery) checkTargetRefs() {
 	if e.policy.Spec.GetSelector() != nil {
 		e.addTrap(trapSelectorAndTargetRefs, "selector")
@@ -33,7 +34,8 @@ func (e *enforcementQuery) checkTargetRefs() {
 	}
 }
 
-// class answers for a policy of the root namespace that holds for all waypoints.
+// checkGatewayClassRef analyzes ref, a reference to a GatewayClass. In the root
+// namespace, such a reference applies the policy to all waypoints.
 func (e *enforcementQuery) checkGatewayClassRef(ref *typev1beta1.PolicyTargetReference, path string) {
 	switch {
 	case !e.version.scopesGatewayRefs():
@@ -76,7 +78,9 @@ func (e *enforcementQuery) checkGatewayRef(ref *typev1beta1.PolicyTargetReferenc
 	e.checkWaypoint(g)
 }
 
-// missing says that an object is not there, as far as that is known.
+// reportMissingTarget records that the target o was not found. It is reported
+// as unknown if the mesh is partial, and as a pitfall of the given kind
+// otherwise.
 func (e *enforcementQuery) reportMissingTarget(o Object, path string, kind trapKind) {
 	if e.mesh.Partial {
 		e.addUnknown(o)
@@ -85,14 +89,16 @@ func (e *enforcementQuery) reportMissingTarget(o Object, path string, kind trapK
 	e.addTrap(kind, path+".name", o)
 }
 
-// waypoint answers for a policy that holds for all that is led through a waypoint.
+// checkWaypoint analyzes a policy that applies to all traffic through the
+// waypoint g.
 func (e *enforcementQuery) checkWaypoint(g *Gateway) {
 	if g.For == "none" {
 		e.addTrap(trapWaypointForNone, "", g.object())
 		return
 	}
 	e.addEnforcer(ByWaypoint, g.object(), g.object(), true)
-	// Of thousands of services behind a waypoint a few show what there is to know.
+	// A waypoint may have thousands of services, and a few examples are
+	// sufficient.
 	if slices.ContainsFunc(e.policy.Spec.GetRules(), func(r *securityv1beta1.Rule) bool {
 		return len(httpFields(r)) > 0
 	}) {
@@ -131,7 +137,9 @@ func (e *enforcementQuery) checkServiceRef(ref *typev1beta1.PolicyTargetReferenc
 	e.reportMissingTarget(want, path, trapServiceMissing)
 }
 
-// behind answers for one service that the policy names.
+// checkServiceWaypoint analyzes a policy that targets the service s. It records
+// the service's waypoint as an enforcer, or the reason why no waypoint enforces
+// the policy.
 func (e *enforcementQuery) checkServiceWaypoint(s *Service, path string) {
 	if s.WaypointUnknown {
 		e.addUnknown(namespaceObject(s.Namespace))
@@ -171,7 +179,8 @@ func (e *enforcementQuery) checkServiceWaypoint(s *Service, path string) {
 	e.checkWaypointBypass(s, g)
 }
 
-// portsOf warns of HTTP attributes on ports where a waypoint sees none.
+// checkTCPPorts reports the rules that use HTTP attributes and apply to
+// non-HTTP ports of s, where a waypoint cannot evaluate those attributes.
 func (e *enforcementQuery) checkTCPPorts(s *Service) {
 	_, tcp := s.portsByProtocol()
 	if len(tcp) == 0 {
@@ -190,21 +199,24 @@ func (e *enforcementQuery) checkTCPPorts(s *Service) {
 	}
 }
 
-// aroundWaypoint warns where nothing keeps clients from the workloads behind a waypoint.
+// checkWaypointBypass reports a pitfall if clients can reach the workloads of s
+// without passing through its waypoint g.
 func (e *enforcementQuery) checkWaypointBypass(s *Service, g *Gateway) {
 	if e.allowsBypass(s) {
 		e.addTrap(trapWaypointBypass, "", s.Object, g.principal())
 	}
 }
 
-// isOpen tells whether a service has workloads that anybody may dial.
+// allowsBypass reports whether s has workloads in the mesh that any client may
+// connect to directly. It returns false if the mesh's policies are not known.
 func (e *enforcementQuery) allowsBypass(s *Service) bool {
 	return e.mesh.Policies != nil && slices.ContainsFunc(e.mesh.workloadsOf(s), func(w *Workload) bool {
 		return (w.Mode == Ambient || w.Mode == HasSidecar) && !e.restrictsClients(w)
 	})
 }
 
-// open are the first services behind a waypoint of which that is so.
+// bypassableServices returns up to maxListedNames services behind the waypoint
+// g whose workloads any client may connect to directly. The result is cached.
 func (e *enforcementQuery) bypassableServices(g *Gateway) []*Service {
 	some, known := e.mesh.bypassableCache[g]
 	if known {
@@ -221,7 +233,8 @@ func (e *enforcementQuery) bypassableServices(g *Gateway) []*Service {
 	return some
 }
 
-// closed tells whether ALLOW policies say which clients may connect to a workload.
+// restrictsClients reports whether ALLOW policies restrict which clients may
+// connect to the workload w. The result is cached.
 func (e *enforcementQuery) restrictsClients(w *Workload) bool {
 	closed, known := e.mesh.restrictedCache[w]
 	if known {
@@ -236,8 +249,10 @@ func (e *enforcementQuery) restrictsClients(w *Workload) bool {
 				continue
 			}
 			guarded = true
-			open = slices.ContainsFunc(other.Spec.GetRules(), func(r *securityv1beta1.Rule) bool { // for everybody
-				if w.Mode == HasSidecar && len(r.GetFrom())+len(r.GetWhen()) == 0 { // which sees HTTP, too
+			// A rule that allows any client.
+			open = slices.ContainsFunc(other.Spec.GetRules(), func(r *securityv1beta1.Rule) bool {
+				// A sidecar also evaluates HTTP rules.
+				if w.Mode == HasSidecar && len(r.GetFrom())+len(r.GetWhen()) == 0 {
 					return true
 				}
 				return len(clientFields(r)) == 0 && !effectAtZtunnel(r, true).neverMatches

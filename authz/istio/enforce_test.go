@@ -14,7 +14,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/internal/fixture"
 )
 
-// meshFile is a mesh as the fixtures write it.
+// A meshFixture is the YAML form of a Mesh in the fixture files.
 type meshFixture struct {
 	Mesh
 	Version   string
@@ -48,7 +48,10 @@ func (f meshFixture) toMesh(t *testing.T) *Mesh {
 	return &m
 }
 
-// Each fixture begins with prose. Then sections follow one another: a `mesh`, and after it each `policy` with the `answer`.
+// TestWhoEnforces runs the fixtures in testdata/enforce and verifies that they
+// cover every kind of trap. Each fixture starts with a description. It
+// continues with a "mesh" section, followed by pairs of a "policy" section and
+// the expected "answer" section.
 func TestWhoEnforces(t *testing.T) {
 	files, err := filepath.Glob("testdata/enforce/*.txt")
 	if err != nil || len(files) == 0 {
@@ -94,7 +97,7 @@ func TestWhoEnforces(t *testing.T) {
 		})
 	}
 	if ran < len(files) {
-		return // -run picked some
+		return // -run selected only some fixtures
 	}
 	argument := regexp.MustCompile(`\\\{\d\\\}`)
 	for _, kind := range trapTemplates {

@@ -15,7 +15,7 @@ func (p peerState) FilterState(key string) (string, bool) {
 	return string(p), key == authz.PeerPrincipal
 }
 
-// One policy, and what it says to three requests.
+// This example compiles one policy and evaluates it for three requests.
 func ExampleCompile() {
 	policy := istio.Policy{Namespace: "default", Name: "readers", Spec: &securityv1beta1.AuthorizationPolicy{
 		TargetRefs: []*typev1beta1.PolicyTargetReference{{Kind: "Service", Name: "helloworld"}},
@@ -50,7 +50,8 @@ func ExampleCompile() {
 	// false "" "rbac_access_denied_matched_policy[none]"
 }
 
-// A policy by selector, for pods behind a waypoint: who enforces it, and what is likely not meant.
+// This example analyzes a policy with a selector for pods behind a waypoint. It
+// prints the proxies that enforce the policy and the likely misconfigurations.
 func ExampleMesh_WhoEnforces() {
 	waypoint := istio.Object{Kind: "Gateway", Namespace: "shop", Name: "waypoint"}
 	labels := map[string]string{"app": "cart"}
@@ -86,7 +87,8 @@ func ExampleMesh_WhoEnforces() {
 	// For traffic through Gateway shop/waypoint, ztunnel sees the waypoint's identity instead of the original client's. This rule does not match the waypoint, so the clients it should deny can still connect through the waypoint.
 }
 
-// The keys of a token's issuer are the caller's to fetch: the package does no I/O.
+// This example shows that the caller fetches the keys of a token's issuer,
+// because the package does no I/O.
 func ExampleAuthenticate() {
 	tokens := istio.RequestAuthentication{Namespace: "default", Name: "tokens",
 		Spec: &securityv1beta1.RequestAuthentication{

@@ -14,14 +14,17 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/rbac"
 )
 
-// Prefixes that istiod gives: dry-run results are written as metadata under them, and access logs and traces read them.
+// These are the stat prefixes that istiod sets on RBAC filters. Dry-run results
+// are written to dynamic metadata under the dry-run prefixes, where access logs
+// and traces read them.
 const (
 	dryRunAllowPrefix = "istio_dry_run_allow_"
 	dryRunDenyPrefix  = "istio_dry_run_deny_"
 	tcpStatPrefix     = "tcp."
 )
 
-// shadowPrefix is the shadow prefix of a pair. Without shadow rules istiod sends that of ALLOW, whatever the action.
+// shadowPrefix returns the shadow_rules_stat_prefix for p. If there are no
+// shadow rules, istiod sends the ALLOW prefix regardless of the action.
 func (p Pair) shadowPrefix() string {
 	switch p.Shadow.GetAction().String() {
 	case "DENY":
@@ -32,7 +35,9 @@ func (p Pair) shadowPrefix() string {
 	return dryRunAllowPrefix
 }
 
-// shadowPrefix is the prefix under which the RBAC filter leaves word for ext_authz.
+// shadowPrefix returns the prefix of the metadata keys under which the RBAC
+// filter passes its result to ext_authz. It is empty if the provider is
+// unusable.
 func (c *Custom) shadowPrefix() string {
 	if c.Bad != "" {
 		return ""
@@ -40,15 +45,17 @@ func (c *Custom) shadowPrefix() string {
 	return customStatPrefix
 }
 
-// filter is one RBAC filter, with the filter that asks a provider after it.
+// An rbacFilter describes one RBAC filter and, for action CUSTOM, the ext_authz
+// filter that follows it.
 type rbacFilter struct {
 	pair         Pair
 	shadowPrefix string
 	provider     string
-	extAuthz     proto.Message // nil: nobody is asked
+	extAuthz     proto.Message // nil if no provider is called
 }
 
-// local lists the filters of all actions but CUSTOM, in the order of evaluation.
+// localFilters returns the filters for the AUDIT, DENY and ALLOW actions, in
+// evaluation order.
 func (r *Rules) localFilters() (out []rbacFilter) {
 	for _, p := range []Pair{r.Audit, r.Deny, r.Allow} {
 		if p.Enforced != nil || p.Shadow != nil {
@@ -58,7 +65,7 @@ func (r *Rules) localFilters() (out []rbacFilter) {
 	return out
 }
 
-// custom lists the filters of action CUSTOM, in the order of evaluation.
+// customFilters returns the filters for the CUSTOM action, in evaluation order.
 func (r *Rules) customFilters() (out []rbacFilter) {
 	for i := range r.Custom {
 		c := &r.Custom[i]
@@ -86,8 +93,9 @@ func (f *rbacFilter) networkConfig() *networkrbacv3.RBAC {
 	}
 }
 
-// HTTP returns the configurations of the RBAC filters alone, in their order. Without the filters between them (see
-// HTTPFilters) nobody asks the providers of action CUSTOM.
+// HTTP returns the configurations of the HTTP RBAC filters, in evaluation
+// order. It omits the ext_authz filters that call the providers of CUSTOM
+// policies; use [Rules.HTTPFilters] to include them.
 func (r *Rules) HTTP() []*httprbacv3.RBAC {
 	var out []*httprbacv3.RBAC
 	for _, f := range append(r.customFilters(), r.localFilters()...) {
@@ -96,7 +104,8 @@ func (r *Rules) HTTP() []*httprbacv3.RBAC {
 	return out
 }
 
-// Network is as HTTP, for rules of a Target with TCP.
+// Network is like [Rules.HTTP], but returns network RBAC filters. The rules
+// must have been compiled for a Target with TCP set.
 func (r *Rules) Network() []*networkrbacv3.RBAC {
 	var out []*networkrbacv3.RBAC
 	for _, f := range append(r.customFilters(), r.localFilters()...) {
@@ -105,9 +114,10 @@ func (r *Rules) Network() []*networkrbacv3.RBAC {
 	return out
 }
 
-// HTTPFilters returns the filters of an HTTP chain, in istiod's order: for each provider of action CUSTOM the rules and the
-// filter that asks it; then those given, which stand between (istiod has JWT authentication there); then the rules of AUDIT,
-// DENY and ALLOW.
+// HTTPFilters returns the filters of an HTTP filter chain, in istiod's order.
+// The RBAC and ext_authz filters of each CUSTOM provider are first. They are
+// followed by the filters in between, which is where istiod puts JWT
+// authentication. The RBAC filters for AUDIT, DENY and ALLOW are last.
 func (r *Rules) HTTPFilters(between ...*hcmv3.HttpFilter) []*hcmv3.HttpFilter {
 	var out []*hcmv3.HttpFilter
 	add := func(filters []rbacFilter) {
@@ -124,7 +134,8 @@ func (r *Rules) HTTPFilters(between ...*hcmv3.HttpFilter) []*hcmv3.HttpFilter {
 	return out
 }
 
-// NetworkFilters returns the filters of a TCP chain, in istiod's order. The rules must be of a Target with TCP.
+// NetworkFilters returns the filters of a TCP filter chain, in istiod's order.
+// The rules must have been compiled for a Target with TCP set.
 func (r *Rules) NetworkFilters() []*listenerv3.Filter {
 	var out []*listenerv3.Filter
 	for _, f := range append(r.customFilters(), r.localFilters()...) {
@@ -144,8 +155,10 @@ func networkFilter(name string, m proto.Message) *listenerv3.Filter {
 	return &listenerv3.Filter{Name: name, ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: toAny(m)}}
 }
 
-// toAny packs a message, always into the same bytes. It cannot fail for what Compile makes: strings of policies come
-// from YAML or protobuf, which are UTF-8; one that is not would be a mistake of the caller's.
+// toAny marshals m deterministically into an Any, and panics on failure.
+// Marshaling cannot fail for the output of Compile, because the strings of
+// policies are read from YAML or protobuf and are valid UTF-8. An invalid
+// string is a bug in the caller.
 func toAny(m proto.Message) *anypb.Any {
 	a := &anypb.Any{}
 	if err := anypb.MarshalFrom(a, m, proto.MarshalOptions{Deterministic: true}); err != nil {
@@ -154,8 +167,9 @@ func toAny(m proto.Message) *anypb.Any {
 	return a
 }
 
-// Chain compiles the rules to decide with, one stage for each RBAC filter. Where action CUSTOM applies, the stage names the
-// provider that is asked about what its Shadow matches.
+// Chain compiles the rules into an [authz.Chain] with one stage for each RBAC
+// filter. A stage for action CUSTOM names the provider that must be called for
+// the requests that match its Shadow set.
 func (r *Rules) Chain() (authz.Chain, error) {
 	var chain authz.Chain
 	for _, f := range append(r.customFilters(), r.localFilters()...) {
@@ -167,7 +181,7 @@ func (r *Rules) Chain() (authz.Chain, error) {
 		if err != nil {
 			return nil, err
 		}
-		if !r.version.ignoresHostCase() { // that is what its waypoints enforce
+		if !r.version.ignoresHostCase() { // match this release's Envoy waypoints
 			compiled.Shadow.KeepHostCase()
 			compiled.Enforced.KeepHostCase()
 		}

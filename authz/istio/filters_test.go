@@ -13,7 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// Tokens are looked at after a provider is asked, and before the other rules.
+// TestHTTPFilterOrder verifies that the JWT filter follows the CUSTOM filters
+// and precedes the other RBAC filters.
 func TestHTTPFilterOrder(t *testing.T) {
 	target := helloworldTarget
 	target.Providers = parseProviders(t, `{"name": "p", "envoyExtAuthzGrpc": {"service": "a.b", "port": 1}}`)
@@ -27,7 +28,9 @@ func TestHTTPFilterOrder(t *testing.T) {
 	}
 }
 
-// The same rules are the same bytes, although they are a map: otherwise a proxy would take them for new ones.
+// TestFiltersMarshalDeterministically verifies that the same rules always
+// marshal to the same bytes, although they contain a map. Otherwise a proxy
+// would treat them as a configuration change.
 func TestFiltersMarshalDeterministically(t *testing.T) {
 	rules := mustCompile(t, helloworldTarget,
 		parsePolicy(t, "default", helloworldTargetRefs+`, rules: [`+strings.Repeat("{}, ", 30)+`{}]`))
@@ -40,7 +43,9 @@ func TestFiltersMarshalDeterministically(t *testing.T) {
 	}
 }
 
-// Rules that a caller has made, and that cannot be packed, never become an empty filter: that would let everybody in.
+// TestUnmarshalableRulesPanic verifies that caller-built rules that cannot be
+// marshaled cause a panic. They must never result in an empty filter, which
+// would allow all requests.
 func TestUnmarshalableRulesPanic(t *testing.T) {
 	defer func() {
 		if got := fmt.Sprint(recover()); !strings.Contains(got, "UTF-8") {
@@ -53,7 +58,8 @@ func TestUnmarshalableRulesPanic(t *testing.T) {
 	rules.HTTPFilters()
 }
 
-// Chain refuses what a waypoint refuses, and on a TCP port that is more.
+// TestChainRejectsInvalidRules verifies that Chain rejects the rules that a
+// waypoint rejects. On a TCP port, that includes header matchers.
 func TestChainRejectsInvalidRules(t *testing.T) {
 	target := helloworldTarget
 	target.Unvalidated = true
@@ -71,7 +77,8 @@ func TestChainRejectsInvalidRules(t *testing.T) {
 	}
 }
 
-// Under older releases a condition on the host reads it letter for letter, in a dry run too.
+// TestHostCaseSensitivityByVersion verifies that a condition on the host header
+// is case-sensitive for older releases, in both enforced and dry-run policies.
 func TestHostCaseSensitivityByVersion(t *testing.T) {
 	p := parsePolicy(t, "default", helloworldTargetRefs+
 		`, action: DENY, rules: [{when: [{key: "request.headers[host]", values: [admin.example]}]}]`)

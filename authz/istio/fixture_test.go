@@ -16,17 +16,18 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/internal/fixture"
 )
 
-// settings of a fixture's target, over those that all have.
+// targetSettings holds the "target" section of a fixture, which overrides the
+// default Target.
 type targetSettings struct {
 	Version, WaypointNamespace string
 	TrustDomains               []string
 	Unvalidated                bool
-	Providers                  []json.RawMessage // of meshConfig.extensionProviders
+	Providers                  []json.RawMessage // entries of meshConfig.extensionProviders
 	Hosts                      map[string][]string
 	MultipleProviders          bool
-	JWKS                       map[string]string // what there is to fetch, by URI
+	JWKS                       map[string]string // fetchable documents, by URI
 	JWKSFetch                  JWKSFetch
-	Workload                   *Workload // a pod behind its ztunnel, in the place of the waypoint
+	Workload                   *Workload // an ambient pod, instead of the waypoint
 }
 
 func (s targetSettings) toTarget(t *testing.T) Target {
@@ -67,8 +68,10 @@ func (s targetSettings) toTarget(t *testing.T) Target {
 	return out
 }
 
-// Each fixture begins with prose. Section `target` holds settings and `policies` a YAML stream of AuthorizationPolicy and
-// RequestAuthentication objects; `http`, `tcp` and `jwt` are the expected output.
+// TestFixtures runs the fixtures in testdata. Each fixture starts with a
+// description. The "target" section holds settings, and the "policies" section
+// holds a YAML stream of AuthorizationPolicy and RequestAuthentication objects.
+// The "http", "tcp" and "jwt" sections are the expected output.
 func TestFixtures(t *testing.T) {
 	fixture.Run(t, "testdata/*.txt", func(t *testing.T, text string) string {
 		prose, sections := fixture.Parse(text)
@@ -98,7 +101,9 @@ func TestFixtures(t *testing.T) {
 	})
 }
 
-// render compiles, and checks that what comes out can be decided with.
+// renderRules compiles policies for tgt and returns the resulting filters,
+// skipped policies and notes in fixture format. It also checks that the rules
+// compile to an authz.Chain.
 func renderRules(t *testing.T, policies []Policy, tgt Target) string {
 	t.Helper()
 	rules, err := Compile(policies, tgt)
@@ -157,7 +162,7 @@ func writeFilter(t *testing.T, out *strings.Builder, name string, config *anypb.
 		t.Fatal(err)
 	}
 	var pretty bytes.Buffer
-	if err := json.Indent(&pretty, raw, "", " "); err != nil { // protojson's own spaces vary on purpose
+	if err := json.Indent(&pretty, raw, "", " "); err != nil { // protojson randomizes its spacing
 		t.Fatal(err)
 	}
 	out.WriteString(name + " " + pretty.String() + "\n")

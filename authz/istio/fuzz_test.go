@@ -11,8 +11,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/internal/fixture"
 )
 
-// Whatever a policy holds, the package answers: with an error, or with rules that package rbac takes. Seeds are the
-// policies of the fixtures.
+// FuzzCompile verifies that any policy results either in an error or in rules
+// that package rbac accepts, and that the policy is not modified. The policies
+// of the fixtures are the seeds.
 func FuzzCompile(f *testing.F) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {

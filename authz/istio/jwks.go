@@ -14,7 +14,8 @@ import (
 	securityv1beta1 "istio.io/api/security/v1beta1"
 )
 
-// remoteKeys has Envoy fetch the keys; nil where istiod does.
+// remoteJWKS returns the configuration with which Envoy fetches the keys for r.
+// It returns nil if istiod provides the keys instead.
 func (t *Target) remoteJWKS(r *securityv1beta1.JWTRule) *jwtv3.RemoteJwks {
 	if t.JWKSFetch == FetchByIstiod || r.GetJwksUri() == "" {
 		return nil
@@ -26,7 +27,8 @@ func (t *Target) remoteJWKS(r *securityv1beta1.JWTRule) *jwtv3.RemoteJwks {
 	if err != nil && t.JWKSFetch == FetchHybrid {
 		return nil
 	}
-	// With a host that is not of the mesh there is no such cluster, and every token is refused.
+	// If the host is not in the mesh, the cluster does not exist and all tokens
+	// are rejected.
 	timeout := r.GetTimeout()
 	if timeout == nil {
 		timeout = &durationpb.Duration{Seconds: 5}
@@ -41,7 +43,7 @@ func (t *Target) remoteJWKS(r *securityv1beta1.JWTRule) *jwtv3.RemoteJwks {
 	}
 }
 
-// keyServer reads host and port of a jwksUri.
+// parseJWKSURI returns the host and port of a jwksUri.
 func parseJWKSURI(uri string) (host string, port int, err error) {
 	u, err := url.Parse(uri)
 	if err != nil {
@@ -63,7 +65,8 @@ func parseJWKSURI(uri string) (host string, port int, err error) {
 	return u.Hostname(), port, nil
 }
 
-// discardedKeys stands in for keys that istiod could not fetch. Nobody has the private half, so that no token is valid.
+// placeholderJWKS replaces a key set that istiod could not fetch. Its private
+// key was discarded, so no token is valid.
 const placeholderJWKS = `{
   "keys": [
     {
@@ -74,7 +77,10 @@ const placeholderJWKS = `{
   ]
 }`
 
-// keys are those of the rule itself, or what istiod fetches.
+// inlineJWKS returns the key set to embed in the configuration for r: either
+// the rule's own jwks or the keys that istiod would fetch. If the fetch fails,
+// it returns placeholderJWKS and adds a note, or returns an error for releases
+// with an unsafe placeholder.
 func (a *Authentication) inlineJWKS(r sourcedJWTRule, t *Target) (string, error) {
 	if keys := r.GetJwks(); keys != "" && (t.JWKSFetch == FetchByIstiod || r.GetJwksUri() == "") {
 		return keys, nil

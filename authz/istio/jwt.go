@@ -19,33 +19,43 @@ import (
 	securityv1beta1 "istio.io/api/security/v1beta1"
 )
 
-// RequestAuthentication is the object of that kind. Versions v1 and v1beta1 of the API have the same spec.
+// A RequestAuthentication is an Istio object of that kind. API versions v1 and
+// v1beta1 have the same spec.
 type RequestAuthentication struct {
 	Namespace, Name string
 	Spec            *securityv1beta1.RequestAuthentication
 }
 
-// JWKSFetch says who fetches the keys of a jwksUri: istiod, which sends them along, or Envoy, from a cluster.
+// JWKSFetch specifies which component fetches the keys at a jwksUri. Either
+// istiod fetches them and includes them in the configuration, or Envoy fetches
+// them from a cluster.
 type JWKSFetch uint8
 
-// Who fetches keys. The names of istiod's setting PILOT_JWT_ENABLE_REMOTE_JWKS stand beside.
+// These are the JWKS fetch modes. Each comment lists the corresponding values
+// of istiod's PILOT_JWT_ENABLE_REMOTE_JWKS.
 const (
-	FetchByIstiod JWKSFetch = iota // false, istiod
-	FetchHybrid                    // hybrid, true: Envoy where the host is a service of the mesh, else istiod
-	FetchByEnvoy                   // envoy
+	FetchByIstiod JWKSFetch = iota // "false" or "istiod"
+	// FetchHybrid corresponds to "hybrid" or "true". Envoy fetches the keys if
+	// the host is a mesh service, and istiod fetches them otherwise.
+	FetchHybrid
+	FetchByEnvoy // "envoy"
 )
 
-// Authentication is what the RequestAuthentications of a target become. A request with a token that is not valid is refused
-// with 401, and so is one without the token of a rule whose presence is REQUIRED. Any other without a token passes.
+// Authentication is the JWT filter configuration generated from the
+// RequestAuthentication objects of a target. The filter rejects a request with
+// status 401 if it has an invalid token, or if it lacks the token for a rule
+// whose presence is REQUIRED. Any other request without a token is accepted.
 type Authentication struct {
-	// Config of the filter; nil where no token is looked at.
+	// Config is the configuration of the JWT filter, or nil if no tokens are
+	// checked.
 	Config *jwtv3.JwtAuthentication
-	// Skipped and Notes are in the order of the objects.
+	// Skipped and Notes are in the order of the input objects.
 	Skipped []Skipped
 	Notes   []Note
 }
 
-// HTTPFilter is the filter of an HTTP chain, nil where there is none. A TCP chain never has one.
+// HTTPFilter returns the JWT filter for an HTTP filter chain, or nil if no
+// tokens are checked. A TCP filter chain never has a JWT filter.
 func (a *Authentication) HTTPFilter() *hcmv3.HttpFilter {
 	if a.Config == nil {
 		return nil
@@ -53,9 +63,13 @@ func (a *Authentication) HTTPFilter() *hcmv3.HttpFilter {
 	return httpFilter(jwtFilterName, a.Config)
 }
 
-// Authenticate translates the RequestAuthentications that apply to the target: they attach as policies do. Give the objects
-// in the order of their creation, which decides about the order of rules of one issuer. An error names the object and the
-// field; there may be several, joined.
+// Authenticate translates the RequestAuthentication objects that apply to the
+// target t. They attach to targets in the same way as authorization policies.
+// Pass the objects in creation order, which determines the order of rules that
+// have the same issuer.
+//
+// Each error names the object and the field. Multiple errors are combined with
+// [errors.Join].
 func Authenticate(objects []RequestAuthentication, t Target) (*Authentication, error) {
 	t = t.withDefaults()
 	out := &Authentication{}
@@ -110,15 +124,17 @@ func (o *RequestAuthentication) ruleErrors(t *Target) []error {
 	return c.errs
 }
 
-// tokenRule is a rule with where it is from.
+// A sourcedJWTRule is a JWT rule together with the object that contains it and
+// its field path in that object.
 type sourcedJWTRule struct {
 	*securityv1beta1.JWTRule
 	owner *RequestAuthentication
 	path  string
 }
 
-// sorted lists the rules by issuer. Before, they stand in the order in which istiod looks for objects: in the waypoint's
-// namespace, in the root namespace, in those of the services.
+// sortedJWTRules returns the rules of objects, sorted by issuer. Before that,
+// it puts the objects in the order in which istiod finds them: the waypoint's
+// namespace, the root namespace, then the namespaces of the services.
 func (t *Target) sortedJWTRules(objects []*RequestAuthentication) []sourcedJWTRule {
 	namespaces := []string{t.Gateway.Namespace, t.RootNamespace}
 	for _, o := range t.Objects {
@@ -135,14 +151,18 @@ func (t *Target) sortedJWTRules(objects []*RequestAuthentication) []sourcedJWTRu
 			}
 		}
 	}
-	// The order of rules of one issuer is what the algorithm makes it; istiod has the same one.
+	// The sort is not stable, so the order of rules with the same issuer
+	// depends on the algorithm. istiod uses the same algorithm.
 	slices.SortFunc(out, func(a, b sourcedJWTRule) int { return cmp.Compare(a.GetIssuer(), b.GetIssuer()) })
 	return out
 }
 
-// build makes one provider of each rule. A request has to satisfy one of them or, for each, bring no token where that one
-// looks for it: so providers that look in the same place do not refuse each other's tokens. When a token is required,
-// that of one provider is not enough: the request has to satisfy each.
+// buildConfig sets a.Config, with one JWT provider for each rule. A request
+// must either satisfy one provider or, for each provider, carry no token in
+// that provider's locations. Providers that read the same location therefore do
+// not reject each other's tokens. If any rule requires a token, satisfying one
+// provider is not sufficient, and the request must meet the requirement of
+// every rule.
 func (a *Authentication) buildConfig(rules []sourcedJWTRule, t *Target) error {
 	if len(rules) == 0 {
 		return nil
@@ -202,7 +222,7 @@ func (a *Authentication) buildProvider(r sourcedJWTRule, t *Target) (*jwtv3.JwtP
 		PayloadInMetadata: jwtPayloadKey, NormalizePayloadInMetadata: &jwtv3.JwtProvider_NormalizePayload{
 			SpaceDelimitedClaims: spaceDelimitedClaims(r, t.Version),
 		},
-		ClearRouteCache: true, // routes of a waypoint may match on claims
+		ClearRouteCache: true, // waypoint routes may match on claims
 		FromParams:      r.GetFromParams(), FromCookies: r.GetFromCookies(),
 	}
 	for _, c := range r.GetOutputClaimToHeaders() {
@@ -223,7 +243,8 @@ func (a *Authentication) buildProvider(r sourcedJWTRule, t *Target) (*jwtv3.JwtP
 	return p, err
 }
 
-// spaceDelimited lists the claims that are lists in one string, such as an OAuth scope.
+// spaceDelimitedClaims returns the names of the claims whose value is a
+// space-delimited list, such as an OAuth scope.
 func spaceDelimitedClaims(r sourcedJWTRule, v Version) []string {
 	if !v.supportsSpaceDelimitedClaims() {
 		return []string{"scope", "permission"}
@@ -233,10 +254,13 @@ func spaceDelimitedClaims(r sourcedJWTRule, v Version) []string {
 	return slices.Compact(claims)
 }
 
-// headerName is what the API allows as the name of a header to write.
+// headerNameRegexp matches the header names that the API allows in
+// outputClaimToHeaders.
 var headerNameRegexp = regexp.MustCompile(`^[-_A-Za-z0-9]+$`)
 
-// jwtRule checks a rule as istiod's admission webhook does.
+// checkJWTRule validates r as istiod's admission webhook does. If unvalidated
+// is set, it checks only that the istiod version supports the fields that r
+// uses.
 func (c *validator) checkJWTRule(path string, r *securityv1beta1.JWTRule, unvalidated bool) {
 	if len(r.GetSpaceDelimitedClaims()) > 0 && !c.version.supportsSpaceDelimitedClaims() {
 		c.addError(path+".spaceDelimitedClaims",

@@ -32,7 +32,8 @@ func TestNoJWTFilterOnTCPPorts(t *testing.T) {
 	}
 }
 
-// tokensOf reads a RequestAuthentication named tokens, of which the fields of the spec are given.
+// parseRequestAuthentication returns a RequestAuthentication named "tokens"
+// whose spec has the given YAML fields.
 func parseRequestAuthentication(t *testing.T, namespace, fields string) RequestAuthentication {
 	t.Helper()
 	_, objects := parsePolicies(t, fmt.Sprintf(
@@ -40,7 +41,9 @@ func parseRequestAuthentication(t *testing.T, namespace, fields string) RequestA
 	return objects[0]
 }
 
-// A ztunnel sees no requests, and an object without rules asks for nothing.
+// TestNoJWTFilterForZtunnelOrEmptyRules verifies that no JWT filter is
+// generated for a ztunnel, which does not parse HTTP, or for an object without
+// rules.
 func TestNoJWTFilterForZtunnelOrEmptyRules(t *testing.T) {
 	for fields, target := range map[string]Target{
 		`jwtRules: [{issuer: a, jwks: "{}"}]`: {Workload: &Workload{Namespace: "default", Mode: Ambient}},
@@ -53,7 +56,8 @@ func TestNoJWTFilterForZtunnelOrEmptyRules(t *testing.T) {
 	}
 }
 
-// What the API server refuses of a rule. Target.Unvalidated takes it.
+// TestInvalidJWTRulesAreRejected verifies that JWT rules that the API server
+// rejects are errors, unless Target.Unvalidated is set.
 func TestInvalidJWTRulesAreRejected(t *testing.T) {
 	const timeout = "timeout: must be a whole number of milliseconds, at least 1ms"
 	for fields, want := range map[string]string{
@@ -84,7 +88,8 @@ func TestInvalidJWTRulesAreRejected(t *testing.T) {
 	}
 }
 
-// Where it cannot be told what an object is for, that alone is said of it.
+// TestInvalidRequestAuthenticationsAreRejected verifies the errors for invalid
+// objects. If an object's attachment is invalid, only that error is reported.
 func TestInvalidRequestAuthenticationsAreRejected(t *testing.T) {
 	valid := func() RequestAuthentication {
 		return parseRequestAuthentication(t, "default", helloworldTargetRefs+`, jwtRules: [{issuer: a, jwks: "{}"}]`)
@@ -105,7 +110,9 @@ func TestInvalidRequestAuthenticationsAreRejected(t *testing.T) {
 	}
 }
 
-// Rules of one issuer stand in the order in which istiod finds them: the waypoint's namespace, the root namespace, the service's.
+// TestJWTRuleOrder verifies that rules with the same issuer keep the order in
+// which istiod finds them: the waypoint's namespace, the root namespace, then
+// the service's namespace.
 func TestJWTRuleOrder(t *testing.T) {
 	object := func(namespace, ref string) RequestAuthentication {
 		return parseRequestAuthentication(t, namespace,
@@ -130,7 +137,8 @@ func TestJWTRuleOrder(t *testing.T) {
 	}
 }
 
-// Since 1.28 istiod sorts the claims that are lists in one string, and takes more of them.
+// TestSpaceDelimitedClaims verifies that, since 1.28, the space-delimited
+// claims are sorted and include those that the rule declares.
 func TestSpaceDelimitedClaims(t *testing.T) {
 	for v, want := range map[Version][]string{V127: {"scope", "permission"}, Newest: {"permission", "roles", "scope"}} {
 		rule := sourcedJWTRule{JWTRule: &securityv1beta1.JWTRule{SpaceDelimitedClaims: []string{"scope", "roles"}}}

@@ -6,7 +6,9 @@ import (
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 )
 
-// text matches a value as Istio's API writes it: "*" anything but nothing, "*x" a suffix, "x*" a prefix, else exactly.
+// wildcardMatcher returns the matcher for a value in Istio's wildcard syntax.
+// "*" matches any non-empty string, "*x" matches a suffix, "x*" matches a
+// prefix, and any other value matches exactly.
 func wildcardMatcher(v string) *matcherv3.StringMatcher {
 	switch {
 	case v == "*":
@@ -45,7 +47,8 @@ func stringValueMatcher(m *matcherv3.StringMatcher) *matcherv3.ValueMatcher {
 	return &matcherv3.ValueMatcher{MatchPattern: &matcherv3.ValueMatcher_StringMatch{StringMatch: m}}
 }
 
-// oneOf matches a list with such an element.
+// listElementMatcher returns a matcher for a list that has an element that
+// matches v.
 func listElementMatcher(v *matcherv3.ValueMatcher) *matcherv3.ValueMatcher {
 	return &matcherv3.ValueMatcher{MatchPattern: &matcherv3.ValueMatcher_ListMatch{ListMatch: &matcherv3.ListMatcher{
 		MatchPattern: &matcherv3.ListMatcher_OneOf{OneOf: v},

@@ -1,86 +1,105 @@
 package istio
 
-// Mesh is what is known around the policies: enough to tell who enforces them. Package authz/x/manifest fills it from the
-// objects of a cluster.
+// A Mesh describes the resources that determine which proxies enforce a policy.
+// Package authz/x/manifest builds one from the objects of a cluster.
 type Mesh struct {
-	// RootNamespace of the mesh; default istio-system.
+	// RootNamespace is the mesh's root namespace. The default is istio-system.
 	RootNamespace string
-	// Version of istiod; default the newest.
+	// Version is the istiod release. The default is the newest.
 	Version Version
-	// Partial says that there may be more objects than are listed here: what a policy names and the mesh does not list is
-	// then reported as Enforcement.Unknown and not as a mistake. Without it, what is not listed does not exist.
+	// Partial indicates that the cluster may contain more objects than are
+	// listed here. If a policy refers to an object that is not listed, the
+	// object is then reported in Enforcement.Unknown instead of as a
+	// misconfiguration. If Partial is false, unlisted objects are assumed not
+	// to exist.
 	Partial  bool
 	Gateways []Gateway
 	Services []Service
-	// Workloads of the mesh. Without any, what they are is unknown, also in a mesh that is not Partial.
+	// Workloads lists the workloads of the mesh. If it is empty, the workloads
+	// are treated as unknown even if Partial is false.
 	Workloads []Workload
-	// Policies are all policies of the mesh. With them it can be told whether a waypoint can be gone around; nil leaves
-	// that question out.
+	// Policies lists all policies of the mesh. They are used to detect whether
+	// clients can bypass a waypoint. If Policies is nil, that check is skipped.
 	Policies []Policy
 }
 
-// Gateway is a Gateway object: a waypoint, or an ingress or egress gateway.
+// A Gateway describes a Gateway API Gateway, which is a waypoint or an ingress
+// or egress gateway.
 type Gateway struct {
 	Namespace, Name string
-	// Class is spec.gatewayClassName; default istio-waypoint. A gateway of any other class is not a waypoint.
+	// Class is spec.gatewayClassName. The default is istio-waypoint. A gateway
+	// of any other class is not a waypoint.
 	Class string
-	// For is the label istio.io/waypoint-for of a waypoint: service (default), workload, all or none.
+	// For is the value of a waypoint's istio.io/waypoint-for label: service
+	// (the default), workload, all or none.
 	For string
-	// ServiceAccount that the gateway runs as; default Name.
+	// ServiceAccount is the service account that the gateway runs as. The
+	// default is Name.
 	ServiceAccount string
 }
 
-// Service is a Service or ServiceEntry.
+// A Service describes a Kubernetes Service or an Istio ServiceEntry.
 type Service struct {
 	Object
-	// Selector picks its workloads by label; a ServiceEntry's workloadSelector.
+	// Selector selects the service's workloads by label. For a ServiceEntry, it
+	// is the workloadSelector.
 	Selector map[string]string
-	// Ports by number.
+	// Ports lists the ports of the service.
 	Ports []Port
-	// Headless is true for clusterIP: None. Its clients dial the addresses of pods.
+	// Headless reports whether the service has clusterIP: None. Clients of a
+	// headless service connect directly to pod addresses.
 	Headless bool
-	// Waypoint that its traffic is led through; nil for none. Its own label istio.io/use-waypoint counts, else its
-	// namespace's.
+	// Waypoint is the waypoint that handles the service's traffic, or nil if
+	// there is none. It is determined by the service's istio.io/use-waypoint
+	// label or, if that is not set, by the label of its namespace.
 	Waypoint *Object
-	// WaypointUnknown says that the labels which decide, those of its namespace, are not known. Waypoint is then nil.
+	// WaypointUnknown indicates that the waypoint depends on the labels of the
+	// namespace, which are not known. Waypoint is then nil.
 	WaypointUnknown bool
 }
 
-// Port of a Service.
+// A Port is a port of a [Service].
 type Port struct {
 	Number uint16
-	// HTTP is true where the protocol is declared as HTTP, HTTP/2 or gRPC, or is sniffed.
+	// HTTP reports whether the protocol is declared as HTTP, HTTP/2 or gRPC, or
+	// is detected by sniffing.
 	HTTP bool
 }
 
-// Workload is a pod, or the pods of a Deployment.
+// A Workload is a pod, or the pods of a Deployment.
 type Workload struct {
 	Namespace, Name string
 	Labels          map[string]string
 	ServiceAccount  string
 	Mode            Mode
-	// Gateway says that it is an ingress or egress gateway without a Gateway object, such as Istio's classic istio-ingressgateway. Mode is HasSidecar.
+	// Gateway indicates an ingress or egress gateway that has no Gateway
+	// object, such as Istio's classic istio-ingressgateway. Mode is then
+	// HasSidecar.
 	Gateway bool
-	// Waypoint that traffic to its own address is led through; nil for none. Its own label istio.io/use-waypoint counts,
-	// else its namespace's; and only a waypoint that is for workloads.
+	// Waypoint is the waypoint that handles traffic addressed directly to the
+	// workload, or nil if there is none. It is determined by the workload's
+	// istio.io/use-waypoint label or, if that is not set, by the label of its
+	// namespace. It has an effect only if the waypoint handles workload
+	// traffic.
 	Waypoint *Object
 }
 
-// Mode is how a workload takes part in the mesh.
+// A Mode specifies how a workload participates in the mesh.
 type Mode uint8
 
-// The modes of a workload.
+// These are the modes of a workload.
 const (
 	NotInMesh   Mode = iota // neither sidecar nor ztunnel
-	Ambient                 // its node's ztunnel enforces what it can
-	HasSidecar              // its sidecar enforces
-	ModeUnknown             // the labels of its namespace, which decide, are not known
+	Ambient                 // its node's ztunnel enforces L4 policy
+	HasSidecar              // its sidecar enforces policy
+	ModeUnknown             // its namespace's labels are not known
 )
 
-// Enforcer is what enforces a policy.
+// An Enforcer is a kind of proxy that enforces a policy.
 type Enforcer uint8
 
-// The enforcers.
+// These are the kinds of enforcers. ByNobody means that no proxy enforces the
+// policy.
 const (
 	ByNobody   Enforcer = iota
 	ByZtunnel           // L4 attributes only
@@ -89,39 +108,49 @@ const (
 	ByGateway           // an ingress or egress gateway; L4 and L7
 )
 
-// String gives ztunnel, waypoint, sidecar, gateway or nobody.
+// String returns "ztunnel", "waypoint", "sidecar", "gateway" or "nobody".
 func (e Enforcer) String() string {
 	return [...]string{"nobody", "ztunnel", "waypoint", "sidecar", "gateway"}[e]
 }
 
-// Enforcement says who enforces a policy.
+// An Enforcement describes which proxies enforce a policy.
 type Enforcement struct {
-	Policy Object // Kind AuthorizationPolicy
-	// By is every enforcer with what it guards; empty when nobody enforces the policy.
+	Policy Object // its Kind is AuthorizationPolicy
+	// By lists each proxy that enforces the policy, with the object that it
+	// protects. It is empty if the policy is not enforced.
 	By []EnforcedBy
-	// Unknown is what the answer depends on and the mesh does not say. A Workload without a name stands for all workloads of
-	// its namespace, or without a namespace for those of the mesh.
+	// Unknown lists the objects that the result depends on but that the [Mesh]
+	// does not describe. A Workload without a name represents all workloads in
+	// its namespace or, if it has no namespace either, in the mesh.
 	Unknown []Object
-	// Traps are what is likely not meant, the gravest first.
+	// Traps lists likely misconfigurations, the most severe first.
 	Traps []Trap
 }
 
-// EnforcedBy is one enforcer.
+// EnforcedBy describes one proxy that enforces a policy.
 type EnforcedBy struct {
 	Enforcer Enforcer
-	Name     Object // the gateway; or the workload whose ztunnel or sidecar it is
-	Guards   Object // the Service, ServiceEntry or workload; the gateway itself for everything behind it
-	// L7 tells whether the enforcer sees HTTP attributes on at least one port. On other ports a rule with HTTP attributes
-	// allows nothing (ALLOW) or holds without them (DENY, AUDIT, CUSTOM).
+	// Name is the gateway, or the workload whose ztunnel or sidecar enforces
+	// the policy.
+	Name Object
+	// Guards is the protected Service, ServiceEntry or workload. It is the
+	// gateway itself if the policy applies to all traffic through the gateway.
+	Guards Object
+	// L7 reports whether the enforcer can evaluate HTTP attributes on at least
+	// one port. On other ports, an ALLOW rule with HTTP attributes allows
+	// nothing, and a DENY, AUDIT or CUSTOM rule is applied without them.
 	L7 bool
 }
 
-// Trap is a known mistake.
+// A Trap is a known pitfall: a likely misconfiguration of a policy.
 type Trap struct {
-	// ID is stable, such as "selector-behind-waypoint".
+	// ID is a stable identifier, such as "selector-behind-waypoint".
 	ID string
-	// Field of the policy that it is about, such as "rules[0].to[0].operation.methods"; "" for the policy as a whole.
+	// Field is the path of the affected policy field, such as
+	// "rules[0].to[0].operation.methods". It is empty if the trap concerns the
+	// whole policy.
 	Field string
-	// Text says what happens, Fix what to write instead. Both are sentences for somebody who does not know Envoy.
+	// Text describes the effect, and Fix describes how to correct the policy.
+	// Both are full sentences that assume no knowledge of Envoy.
 	Text, Fix string
 }

@@ -16,7 +16,8 @@ import (
 	securityv1beta1 "istio.io/api/security/v1beta1"
 )
 
-// operation lists what a `to` says, in the order in which istiod writes it.
+// operationFields returns the fields of o, the operation of a "to" entry, in
+// the order in which istiod generates them.
 func (t *ruleTranslator) operationFields(path string, o *securityv1beta1.Operation) []ruleField[*rbacv3.Permission] {
 	return []ruleField[*rbacv3.Permission]{
 		{
@@ -35,7 +36,9 @@ func (t *ruleTranslator) operationFields(path string, o *securityv1beta1.Operati
 	}
 }
 
-// permissionCondition translates a condition on an attribute of what is asked for; ok is false for any other attribute.
+// permissionCondition translates c, a condition on an attribute of the
+// requested operation. It returns false if the condition tests any other
+// attribute.
 func permissionCondition(path string, c *securityv1beta1.Condition) (f ruleField[*rbacv3.Permission], ok bool) {
 	f = ruleField[*rbacv3.Permission]{path: path, values: c.GetValues(), notValues: c.GetNotValues()}
 	switch key := c.GetKey(); {
@@ -67,7 +70,9 @@ func permissionCondition(path string, c *securityv1beta1.Condition) (f ruleField
 	return f, true
 }
 
-// filterValue matches a value of a filter's metadata: "[v]" an element of a list, "v" a string.
+// filterMetadataMatcher returns a matcher for a value in a filter's metadata. A
+// value of the form "[v]" matches a list that contains v, and a plain value
+// matches a string.
 func filterMetadataMatcher(values []string) *matcherv3.ValueMatcher {
 	var list []*matcherv3.ValueMatcher
 	for _, v := range values {
@@ -81,7 +86,7 @@ func filterMetadataMatcher(values []string) *matcherv3.ValueMatcher {
 }
 
 func hostPermission(v string) (*rbacv3.Permission, error) {
-	// Host names are the same in either case (RFC 9110 section 4.2.3).
+	// Host names are case-insensitive (RFC 9110, section 4.2.3).
 	return &rbacv3.Permission{Rule: &rbacv3.Permission_Header{Header: withIgnoreCase(headerMatcher(":authority", v))}},
 		nil
 }
@@ -94,10 +99,12 @@ func (t *ruleTranslator) methodPermission(v string) (*rbacv3.Permission, error) 
 	return &rbacv3.Permission{Rule: &rbacv3.Permission_Header{Header: m}}, nil
 }
 
-// isTemplate tells whether a path is a template rather than a value with a wildcard at one end.
+// isPathTemplate reports whether the path v is a template, as opposed to a
+// value with a wildcard at one end.
 func isPathTemplate(v string) bool { return strings.Contains(v, "{*}") || strings.Contains(v, "{**}") }
 
-// envoyTemplate writes a template as Envoy does, without the braces.
+// toEnvoyTemplate converts an Istio path template to Envoy's syntax by removing
+// the braces around wildcards.
 func toEnvoyTemplate(v string) string {
 	return strings.NewReplacer("{*}", "*", "{**}", "**").Replace(v)
 }
@@ -137,7 +144,8 @@ func destinationIPPermission(v string) (*rbacv3.Permission, error) {
 	return &rbacv3.Permission{Rule: &rbacv3.Permission_DestinationIp{DestinationIp: c}}, nil
 }
 
-// cidr reads an address or a range. The zone of an address is left out.
+// parseCIDR parses an IP address or a CIDR range. The zone of an address is
+// dropped.
 func parseCIDR(v string) (*corev3.CidrRange, error) {
 	var p netip.Prefix
 	var err error
@@ -154,7 +162,7 @@ func parseCIDR(v string) (*corev3.CidrRange, error) {
 	return &corev3.CidrRange{AddressPrefix: p.Addr().String(), PrefixLen: wrapperspb.UInt32(uint32(p.Bits()))}, nil
 }
 
-// anyCase makes a matcher ignore case.
+// withIgnoreCase makes the string match of m case-insensitive and returns m.
 func withIgnoreCase(m *routev3.HeaderMatcher) *routev3.HeaderMatcher {
 	if s := m.GetStringMatch(); s != nil {
 		s.IgnoreCase = true
@@ -162,7 +170,8 @@ func withIgnoreCase(m *routev3.HeaderMatcher) *routev3.HeaderMatcher {
 	return m
 }
 
-// headerMatcher matches a header's value; "*" is presence.
+// headerMatcher returns a matcher for the value v of the named header. The
+// value "*" matches if the header is present.
 func headerMatcher(name, v string) *routev3.HeaderMatcher {
 	if v == "*" {
 		return &routev3.HeaderMatcher{

@@ -21,7 +21,7 @@ import (
 	meshv1alpha1 "istio.io/api/mesh/v1alpha1"
 )
 
-// Names of the API, which are as long as they are.
+// These are short aliases for the long type names of the MeshConfig API.
 type (
 	extensionProvider = meshv1alpha1.MeshConfig_ExtensionProvider
 	httpProvider      = meshv1alpha1.MeshConfig_ExtensionProvider_EnvoyExternalAuthorizationHttpProvider
@@ -29,9 +29,10 @@ type (
 	requestBody       = meshv1alpha1.MeshConfig_ExtensionProvider_EnvoyExternalAuthorizationRequestBody
 )
 
-// provider is an extension provider for external authorization, over HTTP or over gRPC.
+// An extAuthzProvider is a resolved extension provider for external
+// authorization over HTTP or gRPC.
 type extAuthzProvider struct {
-	err error // why it cannot be asked
+	err error // non-nil if the provider is unusable
 
 	httpConfig    *httpProvider
 	grpcConfig    *grpcProvider
@@ -40,7 +41,8 @@ type extAuthzProvider struct {
 	statusOnError *typev3.HttpStatus
 }
 
-// resolve reads the target's providers by name. Providers for anything but external authorization do not count.
+// resolveProviders validates the external authorization providers of t and
+// returns them by name. Other kinds of extension providers are ignored.
 func resolveProviders(t *Target) map[string]*extAuthzProvider {
 	out := map[string]*extAuthzProvider{}
 	for _, config := range t.Providers {
@@ -62,7 +64,7 @@ func resolveProviders(t *Target) map[string]*extAuthzProvider {
 			errs = append(errs, fmt.Errorf("invalid name %q: must have at most 63 lowercase letters, digits and "+
 				"hyphens, and must not start or end with a hyphen", config.GetName()))
 		}
-		if _, err := proto.Marshal(config); err != nil { // text that is not UTF-8
+		if _, err := proto.Marshal(config); err != nil { // a string is not valid UTF-8
 			errs = append(errs, err)
 		}
 		if out[config.GetName()] != nil {
@@ -74,7 +76,8 @@ func resolveProviders(t *Target) map[string]*extAuthzProvider {
 	return out
 }
 
-// connect finds the cluster and what to answer when the provider fails.
+// resolveService sets the provider's host name, its cluster, and the status to
+// return if a check request fails. It returns all validation errors.
 func (p *extAuthzProvider) resolveService(t *Target, service string, port uint32, onError string) (errs []error) {
 	if port < 1 || port > 65535 {
 		errs = append(errs, fmt.Errorf("invalid port %d: must be between 1 and 65535", port))
@@ -97,12 +100,14 @@ func (p *extAuthzProvider) resolveService(t *Target, service string, port uint32
 	return errs
 }
 
-// outboundCluster is the name of the cluster of a service's port.
+// outboundCluster returns the name of the Envoy cluster for a port of a
+// service.
 func outboundCluster(host string, port uint32) string {
 	return fmt.Sprintf("outbound|%d||%s", port, host)
 }
 
-// lookUp finds a service by its host name, or by namespace/hostname.
+// lookupHost finds service, which is given as hostname or namespace/hostname,
+// in t.Hosts and returns its host name.
 func (t *Target) lookupHost(service string) (host string, err error) {
 	namespace, host, found := strings.Cut(service, "/")
 	if !found {
@@ -123,10 +128,11 @@ func (t *Target) lookupHost(service string) (host string, err error) {
 	return host, nil
 }
 
-// label is a part of a host name.
+// dnsLabelRegexp matches one label of a host name.
 var dnsLabelRegexp = regexp.MustCompile(`^[a-zA-Z0-9](?:[-a-zA-Z0-9]{0,61}[a-zA-Z0-9])?$`)
 
-// checkService checks the form of a provider's service: a host name, an IP address, or namespace/hostname.
+// validateServiceName returns an error unless service is a host name, an IP
+// address, or of the form namespace/hostname.
 func validateServiceName(service string) error {
 	bad := fmt.Errorf("service: %q must be a hostname or namespace/hostname", service)
 	namespace, host, found := strings.Cut(service, "/")
@@ -165,7 +171,8 @@ func isValidProviderName(s string) bool {
 		!strings.HasPrefix(s, "-") && !strings.HasSuffix(s, "-")
 }
 
-// checkHTTP checks what a provider over HTTP has beside its service.
+// validateHTTPProvider validates the path prefix and the header lists of an
+// HTTP provider.
 func validateHTTPProvider(c *httpProvider) (errs []error) {
 	if p := c.GetPathPrefix(); p != "" {
 		if _, err := url.Parse(p); err != nil || !strings.HasPrefix(p, "/") {
@@ -190,12 +197,16 @@ func validateHTTPProvider(c *httpProvider) (errs []error) {
 	return errs
 }
 
-// headersInCheck is the older name of includeRequestHeadersInCheck; it counts where the newer one is empty.
+// legacyHeadersInCheck returns includeHeadersInCheck, the deprecated
+// predecessor of includeRequestHeadersInCheck. It is used only if the newer
+// field is empty.
 func legacyHeadersInCheck(c *httpProvider) []string {
-	return c.GetIncludeHeadersInCheck() //nolint:staticcheck // deprecated, and still read by istiod
+	return c.GetIncludeHeadersInCheck() //nolint:staticcheck // deprecated, but istiod still reads it
 }
 
-// http makes the filter of an HTTP chain. It asks where a policy with the prefix matched.
+// httpFilterConfig returns the ext_authz configuration for an HTTP filter
+// chain. The filter calls the provider if a policy whose key starts with
+// policyPrefix matched.
 func (p *extAuthzProvider) httpFilterConfig(policyPrefix string) *httpextauthzv3.ExtAuthz {
 	out := &httpextauthzv3.ExtAuthz{
 		TransportApiVersion: corev3.ApiVersion_V3, StatusOnError: p.statusOnError,
@@ -241,7 +252,8 @@ func (p *extAuthzProvider) httpService() *httpextauthzv3.HttpService {
 	return out
 }
 
-// network makes the filter of a TCP chain, nil for a provider over HTTP.
+// networkFilterConfig returns the ext_authz configuration for a TCP filter
+// chain, or nil if the provider uses HTTP.
 func (p *extAuthzProvider) networkFilterConfig(policyPrefix string) *networkextauthzv3.ExtAuthz {
 	if p.grpcConfig == nil {
 		return nil
@@ -260,7 +272,8 @@ func (p *extAuthzProvider) grpcService() *corev3.GrpcService {
 		}}
 }
 
-// patience is how long to wait for a provider: ten minutes by default, as istiod has it.
+// timeoutOrDefault returns the provider timeout d or, if d is nil, istiod's
+// default of ten minutes.
 func timeoutOrDefault(d *durationpb.Duration) *durationpb.Duration {
 	if d == nil {
 		return &durationpb.Duration{Seconds: 600}
@@ -278,7 +291,8 @@ func bufferSettings(b *requestBody) *httpextauthzv3.BufferSettings {
 	}
 }
 
-// headerList matches header names, in any case; * may stand at one end.
+// headerNameMatchers returns case-insensitive matchers for the header names, or
+// nil if there are none. A name may have a * at one end.
 func headerNameMatchers(names []string) *matcherv3.ListStringMatcher {
 	if len(names) == 0 {
 		return nil

@@ -8,41 +8,53 @@ import (
 	securityv1beta1 "istio.io/api/security/v1beta1"
 )
 
-// translator makes one Envoy policy of one rule. Its shape is istiod's:
+// A ruleTranslator translates one rule of an AuthorizationPolicy into one Envoy
+// RBAC policy. The result has the same structure as istiod's:
 //
-//	permissions  one for each `to`    and_rules[ or_rules[values], not_rule{or_rules[notValues]}, … ]
-//	principals   one for each `from`  and_ids[ or_ids[values], not_id{or_ids[notValues]}, … ]
+//	permissions  one per "to"    and_rules[ or_rules[values], not_rule{or_rules[notValues]}, ... ]
+//	principals   one per "from"  and_ids[ or_ids[values], not_id{or_ids[notValues]}, ... ]
 //
-// Conditions (`when`) stand at the end of every permission or every principal, whichever their attribute belongs to.
+// Conditions ("when") are appended to every permission or to every principal,
+// depending on their attribute.
 type ruleTranslator struct {
 	target      *Target
 	namespace   string
 	isAllow     bool
-	dropReasons []string // what istiod leaves out
-	notes       []string // what stands for more than it says
+	dropReasons []string // one for each part that istiod drops
+	notes       []string // values that match more than intended
 }
 
-// field is an attribute with what it must and must not be.
+// A ruleField is one attribute of a rule, with the values that it must and must
+// not have. M is the type of the generated matchers, a permission or a
+// principal.
 type ruleField[M any] struct {
-	path              string // in the rule, for errors
+	path              string // field path in the rule, for errors
 	values, notValues []string
 	httpOnly          bool
 	matchValue        func(value string) (M, error)
-	matchAllValues    func(values []string) (M, error)   // instead of match: one matcher for all values
-	matchField        func(f *ruleField[M]) ([]M, error) // instead of match and all: the matchers of both sides as they stand
+	// matchAllValues, if set, is used instead of matchValue. It returns a
+	// single matcher for a list of values.
+	matchAllValues func(values []string) (M, error)
+	// matchField, if set, is used instead of matchValue and matchAllValues. It
+	// returns the final matchers for both values and notValues.
+	matchField func(f *ruleField[M]) ([]M, error)
 }
 
-// refusal is an error of ours, as opposed to one of istiod's, on which istiod leaves something out.
+// An unsupportedError reports a field that the selected istiod version does not
+// support. It fails the translation, unlike the errors on which istiod drops a
+// value or a rule.
 type unsupportedError struct{ error }
 
 func unsupportedf(format string, args ...any) error {
 	return unsupportedError{fmt.Errorf(format, args...)}
 }
 
-// errLeftOut says that istiod leaves out the whole rule; the reason has been recorded.
+// errRuleDropped indicates that istiod drops the whole rule. The reason has
+// already been recorded in ruleTranslator.dropReasons.
 var errRuleDropped = errors.New("rule left out")
 
-// rule translates a rule. Nil stands for one that istiod leaves out.
+// translateRule translates r into an RBAC policy. It returns nil and no error
+// if istiod drops the rule.
 func (t *ruleTranslator) translateRule(r *securityv1beta1.Rule) (*rbacv3.Policy, error) {
 	p, err := t.buildPolicy(r)
 	if errors.Is(err, errRuleDropped) {
@@ -97,7 +109,9 @@ func (t *ruleTranslator) buildPolicy(r *securityv1beta1.Rule) (*rbacv3.Policy, e
 	return out, nil
 }
 
-// conditions sorts the conditions of a rule into those of what is asked for and of who asks.
+// splitConditions translates the conditions of a rule and splits them into
+// permission fields, which test the operation, and principal fields, which test
+// the client.
 func (t *ruleTranslator) splitConditions(
 	when []*securityv1beta1.Condition,
 ) ([]ruleField[*rbacv3.Permission], []ruleField[*rbacv3.Principal], error) {
@@ -121,9 +135,11 @@ func (t *ruleTranslator) dropRule(reason string) error {
 	return errRuleDropped
 }
 
-// collect turns fields into the parts of an and. A value that cannot be translated is left out where that makes the policy
-// stricter (DENY, AUDIT, CUSTOM), and takes the rule with it where leaving it out would make the policy looser (ALLOW). On
-// a TCP port that is so for all attributes of HTTP.
+// fieldMatchers translates fields into a list of matchers that must all match.
+// In a DENY, AUDIT or CUSTOM rule, a value that cannot be translated is
+// dropped, which makes the policy stricter. In an ALLOW rule, dropping the
+// value could make the policy more permissive, so the whole rule is dropped. On
+// a TCP port, all HTTP attributes are treated this way.
 func fieldMatchers[M any](t *ruleTranslator, fields []ruleField[M], or func([]M) M, not func(M) M) ([]M, error) {
 	var out []M
 	for i := range fields {
@@ -162,7 +178,9 @@ func fieldMatchers[M any](t *ruleTranslator, fields []ruleField[M], or func([]M)
 	return out, nil
 }
 
-// side is one matcher for the values of one side, or none where there are none left.
+// valuesMatcher returns one matcher that matches any of values, which are the
+// values or the notValues of f. The result is empty if no value remains after
+// dropping invalid ones.
 func (f *ruleField[M]) valuesMatcher(t *ruleTranslator, values []string, or func([]M) M) ([]M, error) {
 	if len(values) == 0 {
 		return nil, nil
@@ -189,7 +207,9 @@ func (f *ruleField[M]) valuesMatcher(t *ruleTranslator, values []string, or func
 	return []M{or(list)}, nil
 }
 
-// drop records a value that istiod leaves out. The error it returns ends the rule.
+// dropValue records that istiod drops the value at path because of err. It
+// returns nil if the translation of the rule can continue without the value,
+// and otherwise the error that ends it.
 func (t *ruleTranslator) dropValue(path string, err error) error {
 	if errors.As(err, new(unsupportedError)) {
 		return fmt.Errorf("%s: %w", path, err)

@@ -14,13 +14,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// Fields of a spec that attach it.
+// These YAML fragments attach a policy spec to a target.
 const (
 	helloworldTargetRefs = `targetRefs: [{kind: Service, name: helloworld}]`
 	waypointTargetRefs   = `targetRefs: [{group: gateway.networking.k8s.io, kind: Gateway, name: waypoint}]`
 )
 
-// policyOf reads a policy named p, of which the fields of the spec are given.
+// parsePolicy returns a policy named "p" whose spec has the given YAML fields.
 func parsePolicy(t *testing.T, namespace, fields string) Policy {
 	t.Helper()
 	policies, _ := parsePolicies(t, fmt.Sprintf("{metadata: {namespace: %s, name: p}, spec: {%s}}", namespace, fields))
@@ -50,7 +50,8 @@ func mustCompileChain(t *testing.T, target Target, policies ...Policy) authz.Cha
 	return chain
 }
 
-// ipBlocks are about the client of the tunnel, however a release writes them.
+// TestIPBlocksMatchTunnelClient verifies that ipBlocks match the client of the
+// tunnel, regardless of how the release translates them.
 func TestIPBlocksMatchTunnelClient(t *testing.T) {
 	for _, v := range []Version{V127, Newest} {
 		for _, action := range []string{"ALLOW", "DENY"} {
@@ -69,7 +70,9 @@ func TestIPBlocksMatchTunnelClient(t *testing.T) {
 	}
 }
 
-// With Target.Unvalidated a value that cannot be translated takes an ALLOW rule with it. A DENY rule becomes what it would be without the value.
+// TestInvalidValuesAreDropped verifies the handling of untranslatable values
+// with Target.Unvalidated. An ALLOW rule is dropped entirely, and a DENY rule
+// is translated without the value.
 func TestInvalidValuesAreDropped(t *testing.T) {
 	const noAddress = `: "x" is not an IP address or a CIDR range such as 10.0.0.0/8`
 	for _, c := range []struct {
@@ -116,7 +119,8 @@ func TestInvalidValuesAreDropped(t *testing.T) {
 	}
 }
 
-// A rule that is null is not the empty rule, which matches everything.
+// TestNullRuleDoesNotAllow verifies that a null rule is not treated as the
+// empty rule, which matches everything.
 func TestNullRuleDoesNotAllow(t *testing.T) {
 	p := parsePolicy(t, "default", helloworldTargetRefs)
 	p.Spec.Rules = append(p.Spec.Rules, nil)
@@ -127,7 +131,8 @@ func TestNullRuleDoesNotAllow(t *testing.T) {
 	}
 }
 
-// A field that a release does not know is refused under every action, also with Target.Unvalidated.
+// TestFieldsFromNewerReleasesAreRejected verifies that a field that the release
+// does not support is an error for every action, even with Target.Unvalidated.
 func TestFieldsFromNewerReleasesAreRejected(t *testing.T) {
 	target := helloworldTarget
 	target.Version, target.Unvalidated = V124, true
@@ -142,7 +147,9 @@ func TestFieldsFromNewerReleasesAreRejected(t *testing.T) {
 	}
 }
 
-// The path of a claim is names in brackets. What only begins and ends with a bracket is one name; nil stands for an error.
+// TestParseClaimPath verifies that a claim path is a sequence of bracketed
+// names, and that any other string in outer brackets is a single name. An
+// expected value of nil means an error.
 func TestParseClaimPath(t *testing.T) {
 	for path, want := range map[string][]string{
 		"[a]": {"a"}, "[a][b]": {"a", "b"}, "[][b]": {"", "b"}, "[a]x[b]": {"a]x[b"}, "[a]b]": {"a]b"},
@@ -155,7 +162,8 @@ func TestParseClaimPath(t *testing.T) {
 	}
 }
 
-// The last slash of a request principal divides issuer and subject, also where nothing stands before it.
+// TestRequestPrincipalSplitsAtLastSlash verifies that the last slash of a
+// request principal separates issuer and subject, even if the issuer is empty.
 func TestRequestPrincipalSplitsAtLastSlash(t *testing.T) {
 	for value, want := range map[string][2]*matcherv3.StringMatcher{
 		"https://a/b": {exactMatcher("https://a"), exactMatcher("b")},
@@ -177,7 +185,8 @@ func TestRequestPrincipalSplitsAtLastSlash(t *testing.T) {
 	}
 }
 
-// A value of a filter's metadata is an element of a list only with both brackets.
+// TestFilterMetadataMatcher verifies that a metadata value matches a list
+// element only if it has both brackets.
 func TestFilterMetadataMatcher(t *testing.T) {
 	for value, want := range map[string]*matcherv3.ValueMatcher{
 		"[a]": listElementMatcher(wildcardValueMatcher("a")), "[a": wildcardValueMatcher("[a"),
@@ -189,7 +198,9 @@ func TestFilterMetadataMatcher(t *testing.T) {
 	}
 }
 
-// Both names of a service account stand for themselves in the expression, since the releases that quote them.
+// TestServiceAccountEscaping verifies that newer releases escape both the
+// namespace and the name of a service account in the regular expression, and
+// that older ones do not.
 func TestServiceAccountEscaping(t *testing.T) {
 	for v, want := range map[Version]string{
 		V127:   `spiffe://.+/ns/a.b/(.+/|)sa/c.d(/.+)?`,
@@ -203,7 +214,8 @@ func TestServiceAccountEscaping(t *testing.T) {
 	}
 }
 
-// A principal of one of the mesh's trust domains is written for each of them.
+// TestExpandPrincipalAliases verifies that a principal in one of the mesh's
+// trust domains is expanded to all of them.
 func TestExpandPrincipalAliases(t *testing.T) {
 	tr := ruleTranslator{target: &Target{TrustDomains: []string{"new.example", "old.test"}}}
 	const both = "new.example/ns/a/sa/b old.test/ns/a/sa/b"
@@ -223,7 +235,9 @@ func TestExpandPrincipalAliases(t *testing.T) {
 	}
 }
 
-// What a ztunnel enforces of a rule is another, simpler rule; "" stands for none. It knows no aliases of trust domains.
+// TestRulesReducedForZtunnel verifies that ztunnel enforces a simplified form
+// of each rule, and that it does not expand trust domain aliases. An expected
+// value of "" means that the rule is dropped.
 func TestRulesReducedForZtunnel(t *testing.T) {
 	ztunnel := Target{
 		Workload: &Workload{Namespace: "default", Mode: Ambient}, TrustDomains: []string{"cluster.local", "old.test"},

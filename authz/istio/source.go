@@ -11,8 +11,10 @@ import (
 	securityv1beta1 "istio.io/api/security/v1beta1"
 )
 
-// peerPrincipal is the filter state in which a waypoint keeps the client's SPIFFE identity: the certificate was shown to the
-// outer connection, and policy is evaluated inside the tunnel.
+// peerPrincipalKey is the filter state key under which a waypoint stores the
+// client's SPIFFE identity. Filter state is needed because the certificate is
+// presented on the outer connection, while policies are evaluated inside the
+// tunnel.
 const peerPrincipalKey = "io.istio.peer_principal"
 
 const (
@@ -21,7 +23,8 @@ const (
 	jwtPayloadKey = "payload"
 )
 
-// source lists what a `from` says, in the order in which istiod writes it.
+// sourceFields returns the fields of s, the source of a "from" entry, in the
+// order in which istiod generates them.
 func (t *ruleTranslator) sourceFields(path string, s *securityv1beta1.Source) []ruleField[*rbacv3.Principal] {
 	return []ruleField[*rbacv3.Principal]{
 		{
@@ -54,7 +57,8 @@ func (t *ruleTranslator) sourceFields(path string, s *securityv1beta1.Source) []
 	}
 }
 
-// principalCondition translates a condition on an attribute of who asks; ok is false for one that istiod does not know.
+// principalCondition translates c, a condition on an attribute of the client.
+// It returns false if istiod does not recognize the attribute.
 func (t *ruleTranslator) principalCondition(
 	path string, c *securityv1beta1.Condition,
 ) (f ruleField[*rbacv3.Principal], ok bool) {
@@ -92,7 +96,8 @@ func (t *ruleTranslator) principalCondition(
 	return f, true
 }
 
-// header matches a request header, whose name stands in brackets.
+// headerPrincipalFunc returns a function that builds a principal for one value
+// of a request header. The argument is the header name in square brackets.
 func (t *ruleTranslator) headerPrincipalFunc(bracketed string) func(string) (*rbacv3.Principal, error) {
 	return func(v string) (*rbacv3.Principal, error) {
 		name, err := parseBracketedName(bracketed)
@@ -101,7 +106,7 @@ func (t *ruleTranslator) headerPrincipalFunc(bracketed string) func(string) (*rb
 		}
 		m := headerMatcher(name, v)
 		switch strings.ToLower(name) {
-		case "host", ":authority": // one and the same in Envoy
+		case "host", ":authority": // Envoy treats these as the same header
 			if t.target.Version.ignoresHostCase() {
 				m = withIgnoreCase(m)
 			}
@@ -114,7 +119,8 @@ func (t *ruleTranslator) headerPrincipalFunc(bracketed string) func(string) (*rb
 	}
 }
 
-// claim matches a claim of a JWT that is a string or a list of strings.
+// claimPrincipalFunc returns a function that builds a principal for the JWT
+// claim at the given path. The claim may be a string or a list of strings.
 func claimPrincipalFunc(path func() ([]string, error)) func([]string) (*rbacv3.Principal, error) {
 	return func(values []string) (*rbacv3.Principal, error) {
 		names, err := path()
@@ -129,7 +135,8 @@ func fixedClaimPath(names ...string) func() ([]string, error) {
 	return func() ([]string, error) { return names, nil }
 }
 
-// bracketedName reads "[a]". Brackets inside are part of the name.
+// parseBracketedName returns the name in a string of the form "[name]". Inner
+// brackets are part of the name.
 func parseBracketedName(s string) (string, error) {
 	if !strings.HasPrefix(s, "[") || !strings.HasSuffix(s, "]") {
 		return "", fmt.Errorf("%q must be a name in square brackets", s)
@@ -137,7 +144,8 @@ func parseBracketedName(s string) (string, error) {
 	return strings.TrimPrefix(strings.TrimSuffix(s, "]"), "["), nil
 }
 
-// nestedNames reads "[a][b]", the path of a claim within claims. What is not of that form is one name in brackets.
+// parseClaimPath parses the path of a nested claim, such as "[a][b]". Any
+// string that does not have this form is parsed as a single bracketed name.
 func parseClaimPath(s string) ([]string, error) {
 	var out []string
 	for rest := s; rest != ""; {
@@ -157,8 +165,11 @@ func peerIdentityPrincipal(m *matcherv3.StringMatcher) (*rbacv3.Principal, error
 	}}}, nil
 }
 
-// literal is part of a regular expression that stands for itself. Older versions of istiod write it as it is, so that "." and
-// "|" in it mean more than they say (CVE-2026-39350); what they make is made here too, and noted.
+// regexLiteral returns v as a literal for use in a regular expression, escaping
+// it if quoted is true. Older istiod releases do not escape such values, so "."
+// and "|" act as operators (CVE-2026-39350). For those releases, regexLiteral
+// returns v unchanged too, and adds a note that recommends the releases listed
+// in since.
 func (t *ruleTranslator) regexLiteral(v string, quoted bool, since string) string {
 	q := regexp.QuoteMeta(v)
 	if q == v || quoted {
@@ -173,7 +184,9 @@ func (t *ruleTranslator) regexLiteral(v string, quoted bool, since string) strin
 	return v
 }
 
-// principal matches an identity, written without spiffe://. A suffix behind that prefix is a regular expression.
+// identityPrincipal returns a principal that matches the identity v, which is
+// written without spiffe://. A suffix wildcard becomes a regular expression,
+// because the scheme has to precede it.
 func (t *ruleTranslator) identityPrincipal(v string) (*rbacv3.Principal, error) {
 	switch {
 	case v == "*":
@@ -195,7 +208,9 @@ func (t *ruleTranslator) namespacePrincipal(v string) (*rbacv3.Principal, error)
 	return peerIdentityPrincipal(regexMatcher(".*/ns/" + strings.Join(parts, ".*") + "/.*"))
 }
 
-// serviceAccount matches "name" of the policy's own namespace, or "namespace/name".
+// serviceAccountPrincipal returns a principal that matches the service account
+// v. The value is either "namespace/name", or "name" for an account in the
+// policy's own namespace.
 func (t *ruleTranslator) serviceAccountPrincipal(v string) (*rbacv3.Principal, error) {
 	if !t.target.Version.supportsServiceAccounts() {
 		return nil, unsupportedf("not supported by istiod %s; requires 1.25 or later", t.target.Version)
@@ -232,7 +247,9 @@ func remoteIPPrincipal(v string) (*rbacv3.Principal, error) {
 	return &rbacv3.Principal{Identifier: &rbacv3.Principal_RemoteIp{RemoteIp: c}}, nil
 }
 
-// requestPrincipals matches "issuer/subject" of a JWT: the last slash divides, since an issuer may be a URL.
+// jwtPrincipal returns a principal that matches a JWT against any of values,
+// which have the form "issuer/subject". A value is split at its last slash,
+// because the issuer may be a URL.
 func jwtPrincipal(values []string) (*rbacv3.Principal, error) {
 	anything := regexMatcher(".+")
 	var out []*rbacv3.Principal
@@ -272,7 +289,8 @@ func jwtPrincipal(values []string) (*rbacv3.Principal, error) {
 	return orPrincipals(out), nil
 }
 
-// claimValue matches a claim that is a string or a list of strings.
+// claimValueMatcher returns a matcher for a claim that is one of values, or a
+// list that contains one of them.
 func claimValueMatcher(values []string) *matcherv3.ValueMatcher {
 	var list []*matcherv3.ValueMatcher
 	for _, v := range values {

@@ -8,9 +8,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// sourceIP completes a field about the address of the client. Inside a tunnel the connection's own peer is the proxy itself, so
-// istiod asks for the tunnel's peer, which the listener of the tunnels leaves in filter state. Older releases ask for the
-// connection's peer.
+// sourceIPField sets the matcher of f, a field on the client's IP address, and
+// returns f. Inside a tunnel, the connection's peer is the proxy itself. istiod
+// therefore matches the tunnel's peer, which the tunnel listener stores in
+// filter state. Older releases match the connection's peer.
 func (t *ruleTranslator) sourceIPField(f ruleField[*rbacv3.Principal]) ruleField[*rbacv3.Principal] {
 	if t.target.Version.matchesTunnelPeerIP() {
 		f.matchField = t.tunnelPeerPrincipals
@@ -28,13 +29,16 @@ func directRemoteIPPrincipal(v string) (*rbacv3.Principal, error) {
 	return &rbacv3.Principal{Identifier: &rbacv3.Principal_DirectRemoteIp{DirectRemoteIp: c}}, nil
 }
 
-// tunnelPeer writes both sides so that an address that is not there fails closed. A matcher of filter state does not match a
-// missing object, inverted or not. So ALLOW uses it as it is, and the other actions deny its opposite.
+// tunnelPeerPrincipals returns the principals that match the tunnel's peer
+// address against the values and notValues of f. They are constructed so that a
+// missing address fails closed. A filter state matcher never matches a missing
+// object, even if it is inverted. ALLOW therefore uses the matcher directly,
+// and the other actions use the negation of the inverse matcher.
 func (t *ruleTranslator) tunnelPeerPrincipals(f *ruleField[*rbacv3.Principal]) ([]*rbacv3.Principal, error) {
 	var out []*rbacv3.Principal
 	for _, side := range []struct {
 		values []string
-		inside bool // the address has to lie in one of the ranges
+		inside bool // the address must be in one of the ranges
 	}{{f.values, true}, {f.notValues, false}} {
 		ranges, err := t.parseCIDRs(f.path, side.values)
 		if err != nil {

@@ -6,11 +6,13 @@ import (
 	"strings"
 )
 
-// trapKind is a trap of the table below.
+// A trapKind identifies a kind of policy pitfall. It is an index into
+// trapTemplates.
 type trapKind uint8
 
-// The traps, the gravest first: those after which nobody enforces the policy, then those after which it is enforced in
-// another way than it reads, then those that leave a way around.
+// The kinds of pitfalls are ordered by severity. The first group leaves the
+// policy unenforced. The second group causes it to be enforced differently than
+// it is written. The last group lets clients bypass it.
 const (
 	trapServiceMissing trapKind = iota
 	trapServiceInOtherNamespace
@@ -59,7 +61,9 @@ const (
 	trapCount // keep last
 )
 
-// traps is what is said. {0}, {1} … are the arguments that the code which finds the trap gives.
+// trapTemplates holds the ID and the message templates for each kind of
+// pitfall. The placeholders {0}, {1} and so on are replaced with the arguments
+// of enforcementQuery.addTrap.
 var trapTemplates = [trapCount]struct{ id, text, fix string }{
 	trapServiceMissing: {"target-missing",
 		"{0} does not exist, so this policy is not enforced.",
@@ -251,7 +255,8 @@ var trapTemplates = [trapCount]struct{ id, text, fix string }{
 		"Label Services or their namespace with istio.io/use-waypoint: {1}."},
 }
 
-// gravity is the order of traps in an answer.
+// trapIDsBySeverity lists the distinct trap IDs, the most severe first. It
+// determines the order of Enforcement.Traps.
 var trapIDsBySeverity = func() (out []string) {
 	for _, t := range trapTemplates {
 		if !slices.Contains(out, t.id) {
@@ -261,10 +266,12 @@ var trapIDsBySeverity = func() (out []string) {
 	return out
 }()
 
-// TrapIDs lists what Trap.ID can be, the gravest first.
+// TrapIDs returns all possible values of Trap.ID, the most severe first.
 func TrapIDs() []string { return slices.Clone(trapIDsBySeverity) }
 
-// trap records a trap once. Field is where in the policy.
+// addTrap adds a pitfall of the given kind to the result, unless an identical
+// one is already present. The argument field is the path of the affected policy
+// field, and args replace the placeholders in the messages.
 func (e *enforcementQuery) addTrap(kind trapKind, field string, args ...any) {
 	var pairs []string
 	for i, a := range args {
@@ -280,7 +287,7 @@ func (e *enforcementQuery) addTrap(kind trapKind, field string, args ...any) {
 	}
 }
 
-// mentioned is how many names a sentence bears.
+// maxListedNames is the maximum number of names that one message lists.
 const maxListedNames = 4
 
 func joinNames(names []string) string {

@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// The fixtures in testdata/enforce show each trap and its words. These tests say where a trap begins and ends.
+// The fixtures in testdata/enforce show each trap and its message. The tests in
+// this file verify the exact conditions under which a trap is reported.
 
 const (
 	cartTargetRefs = `targetRefs: [{kind: Service, name: cart}]`
@@ -18,7 +19,8 @@ const (
 	rulesFromWeb      = `rules: [{from: [{source: {namespaces: [web]}}]}]`
 )
 
-// shop is a mesh in which each of the services has an HTTP port and a workload in ambient mode, behind one waypoint.
+// newShopMesh returns a mesh with the named services behind one waypoint. Each
+// service has an HTTP port and one ambient workload.
 func newShopMesh(services ...string) *Mesh {
 	m := &Mesh{Gateways: []Gateway{{Namespace: "shop", Name: "waypoint"}}}
 	for _, name := range services {
@@ -34,7 +36,8 @@ func newShopMesh(services ...string) *Mesh {
 	return m
 }
 
-// enforcement asks twice, since what the mesh remembers of a question must not change the answer.
+// queryEnforcement returns the Enforcement for p in m. It runs the query twice
+// and fails the test if cached state changes the result.
 func queryEnforcement(t *testing.T, m *Mesh, p Policy) Enforcement {
 	t.Helper()
 	query := m.Enforcements()
@@ -45,7 +48,8 @@ func queryEnforcement(t *testing.T, m *Mesh, p Policy) Enforcement {
 	return first
 }
 
-// trapsOf lists the traps of an answer, each as id or id@field.
+// formatTraps returns the traps of e as a space-separated list, each as id or
+// id@field.
 func formatTraps(e Enforcement) string {
 	var all []string
 	for _, t := range e.Traps {
@@ -97,20 +101,22 @@ func TestTargetRefsPolicyTraps(t *testing.T) {
 		policy  Policy
 		want    string
 	}{
-		// Only a dry run of action CUSTOM is enforced, only since 1.30, and only where there is a waypoint.
+		// A dry run is enforced only for action CUSTOM, only since 1.30, and
+		// only if there is a waypoint.
 		{Newest, asDryRun(parsePolicy(t, "shop", cartTargetRefs+custom)), "dry-run-enforced"},
 		{Newest, parsePolicy(t, "shop", cartTargetRefs+custom), ""},
 		{Newest, asDryRun(parsePolicy(t, "shop", cartTargetRefs)), ""},
 		{V127, asDryRun(parsePolicy(t, "shop", cartTargetRefs+custom)), ""},
 		{Newest, asDryRun(parsePolicy(t, "shop", helloworldTargetRefs+custom)), "target-missing@targetRefs[0].name"},
 
-		// All ports are HTTP.
+		// There is no trap, because all ports are HTTP.
 		{
 			Newest, parsePolicy(t, "shop", cartTargetRefs+`, rules: [{from: [{source: {requestPrincipals: ["*"]}}]}]`),
 			"",
 		},
 
-		// Wherever a principal stands, and nowhere else.
+		// The principal format is checked in every field that holds principals,
+		// and in no other field.
 		{
 			Newest, parsePolicy(t, "shop",
 				cartTargetRefs+`, rules: [{from: [{source: {notPrincipals: ["spiffe://a"]}}]}]`),
@@ -134,7 +140,9 @@ func TestTargetRefsPolicyTraps(t *testing.T) {
 	}
 }
 
-// An ALLOW policy of a whole namespace shuts out the clients of its ingress gateway if a rule is about clients. That is said once.
+// TestIngressGatewayTrap verifies that a namespace-wide ALLOW policy with rules
+// on the client is reported, once, for locking out the clients of the
+// namespace's ingress gateway.
 func TestIngressGatewayTrap(t *testing.T) {
 	m := &Mesh{Gateways: []Gateway{{Namespace: "shop", Name: "ingress", Class: "istio"}}}
 	for fields, want := range map[string]string{
@@ -148,13 +156,15 @@ func TestIngressGatewayTrap(t *testing.T) {
 	}
 }
 
-// Traffic to a workload's own address goes through the waypoint that it names, if that is one for workloads.
+// TestWorkloadWaypointTraps verifies that traffic addressed to a workload is
+// considered to pass through the workload's waypoint only if that waypoint
+// handles workload traffic.
 func TestWorkloadWaypointTraps(t *testing.T) {
 	const unused, behind = "waypoint-unused", "selector-behind-waypoint"
 	for _, c := range []struct {
 		class, takes, named  string
 		mode                 Mode
-		attached, bySelector string // the traps of two policies
+		attached, bySelector string // expected traps for the two policies
 	}{
 		{"", "workload", "waypoint", Ambient, "", "waypoint-denied@rules " + behind},
 		{"", "all", "waypoint", Ambient, "", "waypoint-denied@rules " + behind},
@@ -175,7 +185,9 @@ func TestWorkloadWaypointTraps(t *testing.T) {
 	}
 }
 
-// A waypoint can be gone around unless ALLOW policies are enforced at the pods, and none of their rules is for everybody.
+// TestWaypointBypassTrap verifies that a waypoint is reported as bypassable
+// unless ALLOW policies are enforced at the pods and none of their rules allows
+// every client.
 func TestWaypointBypassTrap(t *testing.T) {
 	in := func(namespace, fields string) Policy { return parsePolicy(t, namespace, fields) }
 	closes := in("shop", cartSelector+", "+rulesFromWaypoint)
@@ -225,7 +237,9 @@ func TestWaypointBypassTrap(t *testing.T) {
 	}
 }
 
-// Behind a waypoint a ztunnel takes the waypoint for the client. That matters for the rules that the ztunnel gets.
+// TestZtunnelSeesWaypointAsClient verifies the traps that result from ztunnel
+// seeing the waypoint as the client. They apply only to the rules that istiod
+// sends to ztunnel.
 func TestZtunnelSeesWaypointAsClient(t *testing.T) {
 	const (
 		behind   = "selector-behind-waypoint"
@@ -263,7 +277,9 @@ func TestZtunnelSeesWaypointAsClient(t *testing.T) {
 	}
 }
 
-// An ALLOW policy for other clients does not shut out the waypoint if, at each of its pods, another one lets the waypoint in.
+// TestWaypointAllowedByAnotherPolicy verifies that an ALLOW policy for other
+// clients is not reported for denying the waypoint if, for each selected pod,
+// another policy allows the waypoint.
 func TestWaypointAllowedByAnotherPolicy(t *testing.T) {
 	cart, db := parsePolicy(t, "shop", cartSelector+", "+rulesFromWaypoint),
 		parsePolicy(t, "shop", `selector: {matchLabels: {app: db}}, `+rulesFromWaypoint)
@@ -288,12 +304,14 @@ func TestWaypointAllowedByAnotherPolicy(t *testing.T) {
 	}
 }
 
-// A sentence names four services, in the order of the mesh, and counts the others.
+// TestTrapTextAbbreviatesServiceList verifies that a message names at most four
+// services, in mesh order, and gives the number of the remaining ones.
 func TestTrapTextAbbreviatesServiceList(t *testing.T) {
 	const four = "Traffic to Service shop/a, Service shop/b, Service shop/c, Service shop/d "
 	backwards := newShopMesh("a", "b", "c", "d")
 	slices.Reverse(backwards.Workloads)
-	// For a policy without a selector a service counts if it is of its namespace, with pods or without.
+	// A policy without a selector affects every service in its namespace,
+	// whether or not the service has pods.
 	wide := newShopMesh("a", "b", "c", "d", "e", "f", "g")
 	wide.Services[6].Namespace, wide.Workloads = "web", wide.Workloads[:1]
 	for _, c := range []struct {
@@ -310,7 +328,8 @@ func TestTrapTextAbbreviatesServiceList(t *testing.T) {
 	}
 }
 
-// Of the services behind a waypoint, the first four that fall into a trap stand for all.
+// TestTrapsLimitedToFourServices verifies that each kind of trap is reported
+// only for the first four affected services behind a waypoint.
 func TestTrapsLimitedToFourServices(t *testing.T) {
 	m := newShopMesh("fine", "s1", "s2", "s3", "s4", "s5", "s6")
 	m.Policies = []Policy{parsePolicy(t, "shop", `selector: {matchLabels: {app: fine}}, `+rulesFromWaypoint)}

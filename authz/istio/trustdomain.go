@@ -5,11 +5,14 @@ import (
 	"strings"
 )
 
-// defaultTrustDomain in a policy means the mesh's own trust domain, whatever that is called.
+// defaultTrustDomain is the trust domain that, in a policy, refers to the
+// mesh's own trust domain regardless of its actual name.
 const defaultTrustDomain = "cluster.local"
 
-// aliases writes a principal of one of the mesh's trust domains once for each of them. Left as they are: a trust domain
-// "*", one of another mesh, and what is not of the form trustdomain/ns/namespace/sa/account.
+// expandPrincipalAliases replaces each principal in one of the mesh's trust
+// domains with one principal for each of those domains. A principal is left
+// unchanged if its trust domain is "*" or belongs to another mesh, or if it
+// does not have the form trustdomain/ns/namespace/sa/account.
 func (t *ruleTranslator) expandPrincipalAliases(principals []string) []string {
 	var out []string
 	for _, p := range principals {
@@ -22,7 +25,7 @@ func (t *ruleTranslator) expandPrincipalAliases(principals []string) []string {
 		var own []string
 		for _, alias := range t.target.TrustDomains {
 			name := alias + "/" + rest
-			if matchesSuffixPattern(alias, td) { // "*-domain" stays as it is for all that it covers
+			if matchesSuffixPattern(alias, td) { // "*-domain" already covers this alias
 				name = p
 			}
 			if !slices.Contains(own, name) {
@@ -34,7 +37,8 @@ func (t *ruleTranslator) expandPrincipalAliases(principals []string) []string {
 	return out
 }
 
-// expand writes one of the mesh's trust domains as all of them, and everything once.
+// expandTrustDomains replaces each of the mesh's trust domains in domains with
+// all of them, and removes duplicates.
 func (t *ruleTranslator) expandTrustDomains(domains []string) []string {
 	var out []string
 	add := func(d string) {
@@ -54,7 +58,8 @@ func (t *ruleTranslator) expandTrustDomains(domains []string) []string {
 	return out
 }
 
-// overlapsAny tells whether a trust domain is one of the list. Either side may have a wildcard at one end.
+// matchesAnyTrustDomain reports whether td matches one of the trust domains in
+// list. Either side may have a wildcard at one end.
 func matchesAnyTrustDomain(td string, list []string) bool {
 	return slices.ContainsFunc(list, func(s string) bool {
 		return td == s || s == "*" || matchesPrefixPattern(td, s) || matchesPrefixPattern(s, td) ||
@@ -62,13 +67,15 @@ func matchesAnyTrustDomain(td string, list []string) bool {
 	})
 }
 
-// hasWildcardPrefix tells whether the pattern is "x*" and s begins with x.
+// matchesPrefixPattern reports whether pattern has the form "x*" and s starts
+// with x.
 func matchesPrefixPattern(s, pattern string) bool {
 	x, ok := strings.CutSuffix(pattern, "*")
 	return ok && strings.HasPrefix(s, x)
 }
 
-// hasWildcardSuffix tells whether the pattern is "*x" and s ends with x.
+// matchesSuffixPattern reports whether pattern has the form "*x" and s ends
+// with x.
 func matchesSuffixPattern(s, pattern string) bool {
 	x, ok := strings.CutPrefix(pattern, "*")
 	return ok && strings.HasSuffix(s, x)

@@ -11,7 +11,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// Validate finds what Compile would refuse a policy for, whatever the target.
+// Validate returns the errors for which [Compile] would reject p under istiod
+// release v, regardless of the target. It returns nil if p is valid.
 func (p *Policy) Validate(v Version) error {
 	t := Target{Version: v}
 	t = t.withDefaults()
@@ -28,12 +29,16 @@ func unknownActionError(p *Policy) error {
 	return fmt.Errorf("action: invalid value %s: must be ALLOW, DENY, AUDIT or CUSTOM", p.Spec.GetAction())
 }
 
-// validate finds what keeps a policy out of a cluster: istiod's admission webhook would refuse it, or the waypoint that gets it. Where
-// it applies has been checked before. Some refusals of the webhook are not repeated, because taking the policy does no harm:
+// validatePolicy returns the errors for which istiod's admission webhook, or a
+// waypoint that receives p, would reject it. The policy's attachment is
+// validated separately. Some of the webhook's checks are omitted, because
+// accepting the policy is harmless:
 //
-//   - DENY and CUSTOM policies without rules, which do nothing;
-//   - the annotation of dry runs with a value that is no boolean, which istiod does not follow: the policy is enforced;
-//   - that annotation on AUDIT policies, and on those of action CUSTOM, which are then stricter (see Custom).
+//   - DENY and CUSTOM policies without rules have no effect.
+//   - istiod ignores a dry-run annotation whose value is not a boolean, and
+//     enforces the policy.
+//   - The dry-run annotation is accepted on AUDIT policies and on CUSTOM
+//     policies, which it makes stricter (see [Custom]).
 func validatePolicy(p *Policy, v Version) []error {
 	c := validator{version: v, wrapError: p.wrapError}
 	custom := p.Spec.GetAction() == securityv1beta1.AuthorizationPolicy_CUSTOM
@@ -63,10 +68,10 @@ func validatePolicy(p *Policy, v Version) []error {
 	return c.errs
 }
 
-// checker collects what is wrong.
+// A validator collects the validation errors of one object.
 type validator struct {
 	version   Version
-	wrapError func(error) error // names the object
+	wrapError func(error) error // adds the object's name to an error
 	errs      []error
 }
 
@@ -76,7 +81,8 @@ func (c *validator) addError(path string, err error) {
 	}
 }
 
-// values checks each value of a list. An empty one is never right.
+// checkValues validates each of values with check, which may be nil. An empty
+// value is always an error.
 func (c *validator) checkValues(path string, values []string, check func(string) error) {
 	for _, v := range values {
 		if v == "" {
@@ -87,7 +93,8 @@ func (c *validator) checkValues(path string, values []string, check func(string)
 	}
 }
 
-// attachment checks what a policy of either kind says about where it applies.
+// checkAttachment validates the selector, targetRef and targetRefs of an
+// AuthorizationPolicy or RequestAuthentication.
 func (c *validator) checkAttachment(p attachablePolicy) {
 	for k, v := range p.GetSelector().GetMatchLabels() {
 		if k == "" || strings.Contains(k+v, "*") {
@@ -136,7 +143,8 @@ func (c *validator) checkAttachment(p attachablePolicy) {
 var errIdentityInCustom = errors.New("identity fields are not supported with action CUSTOM")
 
 func (c *validator) checkSource(path string, s *securityv1beta1.Source, custom bool) {
-	// Where a list stands in the object, and what its values must be. Identities are those that CUSTOM does not have.
+	// Each entry has a field name, its values and their validation function.
+	// Identity fields are not allowed with action CUSTOM.
 	lists := []struct {
 		name     string
 		values   []string
@@ -233,7 +241,9 @@ func (c *validator) checkCondition(path string, w *securityv1beta1.Condition, cu
 	}
 }
 
-// attribute returns the check for an attribute's values.
+// valueCheckFor returns the validation function for the values of the condition
+// attribute key, or nil if any value is valid. It returns an error if the
+// attribute is invalid or unknown.
 func (c *validator) valueCheckFor(key string) (func(string) error, error) {
 	unknown := func(hint string) error { return fmt.Errorf("unknown attribute %q%s", key, hint) }
 	switch key {
@@ -285,7 +295,8 @@ func validatePort(v string) error {
 	return err
 }
 
-// atMostAccounts is a limit of the API on a list of service accounts.
+// validateAccountCount enforces the API's limit of 16 service accounts per
+// list.
 func validateAccountCount(list []string) error {
 	if len(list) > 16 {
 		return fmt.Errorf("too many service accounts (%d): at most 16 are allowed", len(list))
@@ -306,7 +317,8 @@ func validateServiceAccount(v string) error {
 	return nil
 }
 
-// isWildcard allows one wildcard, at either end.
+// validateWildcard returns an error unless v has at most one *, at its start or
+// end.
 func validateWildcard(v string) error {
 	if n := strings.Count(v, "*"); n > 1 || n == 1 && !strings.HasPrefix(v, "*") && !strings.HasSuffix(v, "*") {
 		return fmt.Errorf("invalid value %q: only one * is allowed, at the start or the end", v)
@@ -321,17 +333,19 @@ func validateTrustDomain(v string) error {
 	return validateWildcard(v)
 }
 
-// pathCharacters may stand in a segment of a path template (RFC 3986, pchar).
+// pathSegmentRegexp matches a valid literal segment of a path template (pchar
+// in RFC 3986).
 var pathSegmentRegexp = regexp.MustCompile(`^[a-zA-Z0-9-._~%!$&'()+,;:@=]+$`)
 
-// isPath checks a path, which may be a template: braces only stand around * and **, as a whole segment.
+// validatePath validates the path v, which may be a template. Braces are
+// allowed only as {*} or {**}, and only as a whole segment.
 func (c *validator) validatePath(v string) error {
 	strict := c.version.hasStrictTemplates()
 	path := v
 	if strict {
 		path = strings.Trim(v, "/")
 	}
-	last := false // {**} has been
+	last := false // whether {**} has been seen
 	for _, segment := range strings.Split(path, "/") {
 		switch {
 		case segment == "{*}" || segment == "{**}":
@@ -350,7 +364,8 @@ func (c *validator) validatePath(v string) error {
 		}
 	}
 	if isPathTemplate(v) {
-		// The webhook takes items/{*} and //items/{*}, and istiod sends them; a waypoint's Envoy crashes on them.
+		// The webhook accepts items/{*} and //items/{*}, and istiod sends them,
+		// but they crash an Envoy waypoint.
 		if _, err := authz.ParseTemplate(toEnvoyTemplate(v)); err != nil {
 			return fmt.Errorf("the API server accepts the path %q, but waypoints reject it: %w", v, err)
 		}

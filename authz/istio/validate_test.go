@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// problem is the text of an error without the prefix of its lines; "" for no error.
+// errorWithoutPrefix returns the message of err with every occurrence of prefix
+// removed, or "" if err is nil.
 func errorWithoutPrefix(err error, prefix string) string {
 	if err == nil {
 		return ""
@@ -14,7 +15,8 @@ func errorWithoutPrefix(err error, prefix string) string {
 	return strings.ReplaceAll(err.Error(), prefix, "")
 }
 
-// What the API server refuses of a rule; "" for one that it takes.
+// TestValidateRules verifies that Validate rejects the rules that the API
+// server rejects. An expected error of "" means that the rule is valid.
 func TestValidateRules(t *testing.T) {
 	accounts := func(n int) string { return "[" + strings.Repeat("a, ", n-1) + "a]" }
 	long := strings.Repeat("a", 320)
@@ -100,12 +102,15 @@ func TestValidateRules(t *testing.T) {
 	}
 }
 
-// Validate says of a policy what Compile says. Where it cannot be told what the policy is for, that alone is said.
+// TestValidateAgreesWithCompile verifies that Validate and Compile return the
+// same errors. If a policy's attachment is invalid, only that error is
+// reported.
 func TestValidateAgreesWithCompile(t *testing.T) {
 	null := parsePolicy(t, "default", helloworldTargetRefs)
 	null.Spec.Rules = append(null.Spec.Rules, nil)
 	for want, p := range map[string]Policy{
-		"":               parsePolicy(t, "default", helloworldTargetRefs+`, action: CUSTOM`), // without rules nobody is asked
+		// No rules, so no provider is needed.
+		"":               parsePolicy(t, "default", helloworldTargetRefs+`, action: CUSTOM`),
 		"rules[0]: null": null,
 		"targetRefs: only one of selector, targetRef and targetRefs may be set": parsePolicy(t, "default",
 			helloworldTargetRefs+`, selector: {}, rules: [{to: [{}]}]`),
@@ -119,7 +124,9 @@ func TestValidateAgreesWithCompile(t *testing.T) {
 	}
 }
 
-// Action CUSTOM is decided before anybody is authenticated: of a source it has the addresses alone.
+// TestCustomActionRejectsIdentityFields verifies that a CUSTOM policy may use
+// only the address fields of a source, because CUSTOM is evaluated before
+// authentication.
 func TestCustomActionRejectsIdentityFields(t *testing.T) {
 	for field, accepted := range map[string]bool{
 		"principals": false, "notPrincipals": false, "requestPrincipals": false, "notRequestPrincipals": false,
@@ -140,7 +147,8 @@ func TestCustomActionRejectsIdentityFields(t *testing.T) {
 	}
 }
 
-// An action is a number in a message, and may be one that nobody knows.
+// TestValidateRejectsUnknownAction verifies that an undefined action, which a
+// protobuf enum can hold, is an error.
 func TestValidateRejectsUnknownAction(t *testing.T) {
 	p := parsePolicy(t, "default", "action: 9")
 	if err := p.Validate(Newest); err == nil ||

@@ -6,14 +6,17 @@ import (
 	"strings"
 )
 
-// Version is a release of istiod, whose output is made. The zero value is the newest that is known.
+// A Version is the istiod release whose output this package reproduces. The
+// zero value is the newest known release.
 //
-// Which release brought which difference was read off the sources of every release from 1.24.0 to 1.31.0-rc.0 and of the main branch
-// of November 2026, and off the release notes up to 1.32. Against the builders of V124, V127 and V132 themselves the output is
-// tested, policy by policy.
+// The first release with each change in behavior was determined from the
+// sources of every release from 1.24.0 to 1.31.0-rc.0 and of the main branch of
+// November 2026, and from the release notes up to 1.32. The output is tested,
+// policy by policy, against istiod's own builders for V124, V127 and V132.
 type Version uint16
 
-// Releases by name: those that the output is tested against, 1.24.0, 1.27.0 and 1.32.0, and 1.31.0.
+// These constants name the releases that the output is tested against (1.24.0,
+// 1.27.0 and 1.32.0), as well as 1.31.0.
 const (
 	Newest Version = 0
 	V124   Version = 24 << 8
@@ -22,15 +25,19 @@ const (
 	V132   Version = 32 << 8
 )
 
-// oldest is the first release with waypoints for services as they are today, latest the last one whose notes were read.
+// oldestVersion is the first release with service waypoints in their current
+// form. latestKnownVersion is the last release whose release notes were
+// reviewed.
 const (
 	oldestVersion      = V124
 	latestKnownVersion = V132 + 1
 )
 
-// ParseVersion reads a release such as "1.27.3", "v1.27" or "1.29.1-distroless"; "" is the newest. Without a patch level
-// it is the first release of its line. One that is newer than every known release is taken for 1.32, which [TakenAs] tells; one
-// before 1.24 is an error.
+// ParseVersion parses an Istio version such as "1.27.3", "v1.27" or
+// "1.29.1-distroless". The empty string yields [Newest]. A version without a
+// patch number means the first release of that minor version. A version that is
+// newer than all known releases is treated as 1.32; use [TakenAs] to detect
+// that case. A version before 1.24 is an error.
 func ParseVersion(s string) (Version, error) {
 	if s == "" {
 		return Newest, nil
@@ -61,8 +68,9 @@ func ParseVersion(s string) (Version, error) {
 	return v, nil
 }
 
-// TakenAs tells which release stands in for the one that s names, where that is newer than all that are known here: then ok is true.
-// It is for messages; [ParseVersion] reads s.
+// TakenAs reports whether s names a release that is newer than all known
+// releases. If so, known is the release that [ParseVersion] substitutes for it.
+// TakenAs is meant for messages to the user.
 func TakenAs(s string) (known string, ok bool) {
 	v, err := ParseVersion(s)
 	if err != nil || v != V132 {
@@ -72,7 +80,7 @@ func TakenAs(s string) (known string, ok bool) {
 	return "1.32", s != "" && number != "1.32" && number != "1.32.0"
 }
 
-// String gives the release, such as 1.27.3.
+// String returns the version number, such as "1.27.3".
 func (v Version) String() string {
 	v = v.orNewest()
 	return fmt.Sprintf("1.%d.%d", v>>8, v&0xff)
@@ -85,8 +93,10 @@ func (v Version) orNewest() Version {
 	return v
 }
 
-// since tells whether a change that came with 1.minor.patch is in. Fixes that went into older lines as well are listed
-// with each of them, the oldest first; a line after the last of them has it from the start.
+// hasChangeFrom reports whether v includes a change that first appeared in the
+// given releases. For a backported fix, pass the first fixed release of each
+// minor version, oldest first. All minor versions after the last one listed
+// include the change.
 func (v Version) hasChangeFrom(releases ...Version) bool {
 	v = v.orNewest()
 	for _, r := range releases {
@@ -99,27 +109,35 @@ func (v Version) hasChangeFrom(releases ...Version) bool {
 
 func newVersion(minor, patch Version) Version { return minor<<8 | patch }
 
-// serviceAccounts tells whether a policy may name service accounts.
+// supportsServiceAccounts reports whether policies may match on service
+// accounts in release v.
 func (v Version) supportsServiceAccounts() bool { return v.hasChangeFrom(newVersion(25, 0)) }
 
-// trustDomains tells whether a policy may name trust domains.
+// supportsTrustDomains reports whether policies may match on trust domains in
+// release v.
 func (v Version) supportsTrustDomains() bool { return v.hasChangeFrom(newVersion(30, 2)) }
 
-// ownNamespaces tells whether a policy that names a Gateway has to be in the Gateway's namespace, and whether one in the
-// root namespace may name the class. Before, a service's chains had the policies of the service's namespace alone, and a
-// Gateway was looked for by its name, whatever its namespace.
+// scopesGatewayRefs reports whether, in release v, a policy that targets a
+// Gateway must be in the Gateway's namespace, and a policy in the root
+// namespace may target the GatewayClass. In earlier releases, a service's
+// filter chains used only the policies in the service's namespace, and a
+// Gateway was matched by name regardless of its namespace.
 func (v Version) scopesGatewayRefs() bool { return v.hasChangeFrom(newVersion(25, 0)) }
 
-// strictTemplates tells whether {**} has to come last in a path, and what stands between must be path characters.
+// hasStrictTemplates reports whether release v requires that {**} is the last
+// wildcard in a path template, and that literal segments consist of valid path
+// characters.
 func (v Version) hasStrictTemplates() bool { return v.hasChangeFrom(newVersion(25, 0)) }
 
-// quotesAccounts and quotesAll tell whether the names of a policy are quoted when they become part of a regular
-// expression (CVE-2026-39350): first those of service accounts, then those of namespaces and principals.
+// escapesServiceAccounts reports whether release v escapes service account
+// names when it inserts them into a regular expression (CVE-2026-39350).
+// Namespaces and principals were fixed later; see escapesAllNames.
 func (v Version) escapesServiceAccounts() bool {
 	return v.hasChangeFrom(newVersion(27, 9), newVersion(28, 6), newVersion(29, 2))
 }
 
-// The releases that quote, for people.
+// These constants list the first releases that escape names in regular
+// expressions, for use in messages.
 const (
 	accountEscapingReleases = "1.27.9, 1.28.6, 1.29.2, 1.30"
 	nameEscapingReleases    = "1.28.7, 1.29.3, 1.30"
@@ -127,36 +145,45 @@ const (
 
 func (v Version) escapesAllNames() bool { return v.hasChangeFrom(newVersion(28, 7), newVersion(29, 3)) }
 
-// manyProviders tells whether the policies of action CUSTOM are grouped by their provider, whose name is in their keys.
+// groupsByProvider reports whether release v groups CUSTOM policies by
+// extension provider and includes the provider's name in their keys.
 func (v Version) groupsByProvider() bool { return v.hasChangeFrom(newVersion(30, 0)) }
 
-// spaceDelimitedClaims tells whether a RequestAuthentication may name claims that are lists with spaces between.
+// supportsSpaceDelimitedClaims reports whether a RequestAuthentication may
+// declare space-delimited claims in release v.
 func (v Version) supportsSpaceDelimitedClaims() bool { return v.hasChangeFrom(newVersion(28, 0)) }
 
-// requiredTokens tells whether a RequestAuthentication may demand a token.
+// supportsRequiredTokens reports whether a RequestAuthentication may require a
+// token in release v.
 func (v Version) supportsRequiredTokens() bool { return v.hasChangeFrom(newVersion(32, 0)) }
 
-// discardedKey tells whether the key set that stands in for one that istiod could not fetch has a private half which
-// nobody has. Before, its private half stood in istiod's source.
+// hasSafePlaceholderKey reports whether release v replaces a JWKS that it could
+// not fetch with a key whose private key was discarded. In earlier releases,
+// the private key was published in istiod's source code.
 func (v Version) hasSafePlaceholderKey() bool {
 	return v.hasChangeFrom(newVersion(27, 8), newVersion(28, 5), newVersion(29, 1))
 }
 
-// anyCaseMethods tells whether a method in another case, such as post, is the same method (GHSA-w44g-8m76-8gc5). HTTP/1.1 never
-// lets one through; HTTP/2 does.
+// ignoresMethodCase reports whether release v matches methods
+// case-insensitively, so that "post" equals POST (GHSA-w44g-8m76-8gc5).
+// HTTP/1.1 rejects such a method, but HTTP/2 accepts it.
 func (v Version) ignoresMethodCase() bool {
 	return v.hasChangeFrom(newVersion(29, 9), newVersion(30, 6), newVersion(31, 2))
 }
 
-// anyCaseHosts tells whether conditions on request.headers[host] and [:authority] read a host as hosts does, without regard to
-// case (GHSA-7m6f-j3gp-2r53).
+// ignoresHostCase reports whether release v matches conditions on
+// request.headers[host] and request.headers[:authority] case-insensitively,
+// like the hosts field (GHSA-7m6f-j3gp-2r53).
 func (v Version) ignoresHostCase() bool { return v.hasChangeFrom(newVersion(30, 8), newVersion(31, 4)) }
 
-// peerAddress tells whether ipBlocks and source.ip are about the client of the tunnel (GHSA-9gqj-583v-mpqp). Before, an Envoy
-// waypoint compared them with an address of its own inside.
+// matchesTunnelPeerIP reports whether release v matches ipBlocks and source.ip
+// against the client of the tunnel (GHSA-9gqj-583v-mpqp). In earlier releases,
+// an Envoy waypoint compared them with one of its internal addresses.
 func (v Version) matchesTunnelPeerIP() bool {
 	return v.hasChangeFrom(newVersion(30, 8), newVersion(31, 4))
 }
 
-// ztunnelDryRun tells whether istiod reads the dry-run annotation before it sends a policy to ztunnel.
+// withholdsZtunnelDryRuns reports whether release v checks the dry-run
+// annotation before it sends a policy to ztunnel. Earlier releases send dry-run
+// policies, and ztunnel enforces them.
 func (v Version) withholdsZtunnelDryRuns() bool { return v.hasChangeFrom(newVersion(25, 2)) }

@@ -27,7 +27,8 @@ func TestParseVersion(t *testing.T) {
 	}
 }
 
-// A release that is not known yet is named, so that nobody takes the answer for that release's.
+// TestTakenAs verifies that TakenAs detects releases that are not known yet, so
+// that users do not mistake the output for that of their release.
 func TestTakenAs(t *testing.T) {
 	for s, want := range map[string]string{
 		"": "", "1.27": "", "1.32": "", "1.32.0": "", "v1.32.1-distroless": "", "1.32.2": "1.32", "1.33": "1.32",
@@ -39,8 +40,10 @@ func TestTakenAs(t *testing.T) {
 	}
 }
 
-// What changed between releases, with the first release of each line that has it; "" for a line that never got it. The
-// lines are those of 1.24 to 1.31.
+// TestBehaviorChangesByVersion verifies which releases have each change in
+// behavior. For the minor versions 1.24 to 1.31, each case lists the first
+// patch release with the change, or "-" if that minor version never received
+// it.
 func TestBehaviorChangesByVersion(t *testing.T) {
 	for name, change := range map[string]struct {
 		has   func(Version) bool

@@ -11,13 +11,18 @@ import (
 	typev1beta1 "istio.io/api/type/v1beta1"
 )
 
-// What the proxy of a workload itself enforces. The rules of a sidecar are translated as those of a waypoint are; a ztunnel gets what istiod's
-// convertAuthorizationPolicy (pilot/pkg/serviceregistry/ambient) leaves of a policy, and compares as its src/rbac.rs does.
+// This file determines the rules that a workload's own proxy enforces. The
+// rules of a sidecar are translated like those of a waypoint. A ztunnel
+// receives the part of a policy that istiod's convertAuthorizationPolicy
+// (pilot/pkg/serviceregistry/ambient) keeps, and evaluates it as in ztunnel's
+// src/rbac.rs.
 
-// IsSelectedBy tells whether the selector of a policy is for the workload; nil, for a policy without one, is for all.
+// IsSelectedBy reports whether the policy selector s matches w. A nil selector
+// matches all workloads.
 //
-// For a ztunnel istiod tells apart "selector: {}", which is for none of its workloads, and "selector: {matchLabels: {}}", which is for all. Sidecars
-// take both for all.
+// For ambient workloads, istiod distinguishes "selector: {}", which matches no
+// workload, from "selector: {matchLabels: {}}", which matches all of them. For
+// sidecars, both forms match all workloads.
 func (w *Workload) IsSelectedBy(s *typev1beta1.WorkloadSelector) bool {
 	if SelectsNobody(s) && w.Mode == Ambient {
 		return false
@@ -25,14 +30,17 @@ func (w *Workload) IsSelectedBy(s *typev1beta1.WorkloadSelector) bool {
 	return matchesLabels(s.GetMatchLabels(), w.Labels)
 }
 
-// SelectsNobody tells whether a selector is for no workload in ambient mode, whatever its labels: one that does not even have a list of labels. A copy by
-// [proto.Clone] no longer tells an empty list from none.
+// SelectsNobody reports whether s matches no ambient workload, regardless of
+// labels. That is the case for a selector without a matchLabels field. Note
+// that [proto.Clone] does not preserve the difference between an empty and a
+// missing matchLabels.
 func SelectsNobody(s *typev1beta1.WorkloadSelector) bool { return s != nil && s.MatchLabels == nil }
 
-// atZtunnel tells whether the rules are those that a ztunnel enforces.
+// isZtunnel reports whether the target is the ztunnel of an ambient workload.
 func (t *Target) isZtunnel() bool { return t.Workload != nil && t.Workload.Mode == Ambient }
 
-// excludesFromWorkload is excludes for the proxy of a workload.
+// workloadExclusionReason returns the reason why p, a policy in namespace, does
+// not apply to the proxy of t.Workload. It returns "" if the policy applies.
 func (t *Target) workloadExclusionReason(namespace string, p attachablePolicy) string {
 	switch {
 	case len(targetRefs(p)) > 0:
@@ -45,7 +53,8 @@ func (t *Target) workloadExclusionReason(namespace string, p attachablePolicy) s
 	return ""
 }
 
-// notSent tells why istiod keeps a policy from a ztunnel; "" where it does not.
+// ztunnelExclusionReason returns the reason why istiod does not send p to
+// ztunnel. It returns "" if istiod sends it, or if the target is not a ztunnel.
 func (t *Target) ztunnelExclusionReason(p *Policy) string {
 	if !t.isZtunnel() {
 		return ""
@@ -53,13 +62,16 @@ func (t *Target) ztunnelExclusionReason(p *Policy) string {
 	if action := p.Spec.GetAction(); action == customAction || action == auditAction {
 		return fmt.Sprintf("has action %s, but ztunnel supports only ALLOW and DENY", action)
 	}
-	if dry, _ := strconv.ParseBool(p.Annotations[DryRun]); dry && t.Version.withholdsZtunnelDryRuns() { // anything else counts as false
+	// An invalid value means false.
+	if dry, _ := strconv.ParseBool(p.Annotations[DryRun]); dry && t.Version.withholdsZtunnelDryRuns() {
 		return "is a dry run, which istiod does not send to ztunnel"
 	}
 	return ""
 }
 
-// sentToZtunnel is what a ztunnel makes of a rule: nil for one that matches nothing there. Why names what is not seen there.
+// reduceRuleForZtunnel returns the part of r that ztunnel enforces, or nil if
+// the rule matches nothing there. If ztunnel cannot evaluate some attributes of
+// r, reason names them.
 func reduceRuleForZtunnel(r *securityv1beta1.Rule, allow bool) (reduced *securityv1beta1.Rule, reason string) {
 	e := effectAtZtunnel(r, allow)
 	if lost := slices.Concat(e.httpFields, e.droppedFields); len(lost) > 0 {
@@ -74,7 +86,8 @@ func reduceRuleForZtunnel(r *securityv1beta1.Rule, allow bool) (reduced *securit
 	}
 	reduced = &securityv1beta1.Rule{When: r.GetWhen()}
 	for _, to := range r.GetTo() {
-		if o := to.GetOperation(); len(o.GetPorts())+len(o.GetNotPorts()) > 0 { // one without anything left matches nothing
+		// An operation without ports never matches.
+		if o := to.GetOperation(); len(o.GetPorts())+len(o.GetNotPorts()) > 0 {
 			reduced.To = append(reduced.To, &securityv1beta1.Rule_To{
 				Operation: &securityv1beta1.Operation{Ports: o.GetPorts(), NotPorts: o.GetNotPorts()},
 			})

@@ -9,17 +9,23 @@ import (
 	securityv1beta1 "istio.io/api/security/v1beta1"
 )
 
-// What a ztunnel does with a rule follows from two pieces of code: istiod turns the rule into clauses (one of its `to`, one
-// of its `from`, one for each condition) of alternatives, without the attributes that need HTTP; a ztunnel wants one
-// alternative of every clause, and one in which nothing is left matches nothing.
+// The behavior of a rule at ztunnel follows from two pieces of code. istiod
+// converts the rule into clauses: one for its "to" entries, one for its "from"
+// entries, and one for each condition. Each clause is a list of alternatives
+// from which the HTTP attributes have been removed. ztunnel requires one
+// alternative of every clause to match, and an alternative that has become
+// empty matches nothing.
 
-// effect is what becomes of a rule at a ztunnel.
+// A ztunnelEffect describes how a rule changes when istiod converts it for
+// ztunnel.
 type ztunnelEffect struct {
-	// http are the attributes that need HTTP. An ALLOW rule with any is left out by istiod.
+	// httpFields lists the fields that require HTTP. istiod drops an ALLOW rule
+	// that has any.
 	httpFields []string
-	// dropped are the attributes that istiod leaves out without a word.
+	// droppedFields lists the fields that istiod drops without a warning.
 	droppedFields []string
-	// never tells that what is left of the rule matches nothing.
+	// neverMatches reports whether the remainder of the rule matches no
+	// connection.
 	neverMatches bool
 }
 
@@ -60,13 +66,14 @@ func effectAtZtunnel(r *securityv1beta1.Rule, allow bool) ztunnelEffect {
 	return e
 }
 
-// list is a list of a policy with its name.
+// A namedList is the name and the values of a list field of a policy.
 type namedList struct {
 	name   string
 	values []string
 }
 
-// set names the lists that have values.
+// nonEmptyFields returns the names of the lists that have values, each prefixed
+// with path.
 func nonEmptyFields(path string, lists []namedList) (out []string) {
 	for _, l := range lists {
 		if len(l.values) > 0 {
@@ -76,7 +83,7 @@ func nonEmptyFields(path string, lists []namedList) (out []string) {
 	return out
 }
 
-// operationLists are what needs HTTP in an operation.
+// httpOperationLists returns the fields of o that require HTTP.
 func httpOperationLists(o *securityv1beta1.Operation) []namedList {
 	return []namedList{
 		{"hosts", o.GetHosts()}, {"notHosts", o.GetNotHosts()}, {"methods", o.GetMethods()},
@@ -85,14 +92,16 @@ func httpOperationLists(o *securityv1beta1.Operation) []namedList {
 	}
 }
 
-// tokenLists are what needs HTTP in a source.
+// jwtSourceLists returns the fields of s that match a JWT and therefore require
+// HTTP.
 func jwtSourceLists(s *securityv1beta1.Source) []namedList {
 	return []namedList{
 		{"requestPrincipals", s.GetRequestPrincipals()}, {"notRequestPrincipals", s.GetNotRequestPrincipals()},
 	}
 }
 
-// clientLists are what a ztunnel looks at in a source: who the client of the connection is.
+// l4SourceLists returns the fields of s that ztunnel evaluates, which are those
+// that identify the client of a connection.
 func l4SourceLists(s *securityv1beta1.Source) []namedList {
 	return []namedList{
 		{"principals", s.GetPrincipals()}, {"notPrincipals", s.GetNotPrincipals()}, {"namespaces", s.GetNamespaces()},
@@ -102,7 +111,8 @@ func l4SourceLists(s *securityv1beta1.Source) []namedList {
 	}
 }
 
-// httpFields names the attributes of a rule that need HTTP, at a waypoint.
+// httpFields returns the paths of the fields of r that a waypoint can evaluate
+// only for HTTP traffic.
 func httpFields(r *securityv1beta1.Rule) (out []string) {
 	for i, to := range r.GetTo() {
 		out = append(out, nonEmptyFields(fmt.Sprintf("to[%d].operation.", i), httpOperationLists(to.GetOperation()))...)
@@ -118,7 +128,8 @@ func httpFields(r *securityv1beta1.Rule) (out []string) {
 	return out
 }
 
-// clientFields names the attributes of a rule that say who the client is.
+// clientFields returns the paths of the fields of r that identify the client of
+// a connection.
 func clientFields(r *securityv1beta1.Rule) (out []string) {
 	for i, from := range r.GetFrom() {
 		out = append(out, nonEmptyFields(fmt.Sprintf("from[%d].source.", i), l4SourceLists(from.GetSource()))...)
@@ -131,7 +142,8 @@ func clientFields(r *securityv1beta1.Rule) (out []string) {
 	return out
 }
 
-// ipFields names the attributes of a rule that are addresses of the client's connection.
+// ipFields returns the paths of the fields of r that test the source IP address
+// of the connection.
 func ipFields(r *securityv1beta1.Rule) (out []string) {
 	for i, from := range r.GetFrom() {
 		s := from.GetSource()
@@ -146,7 +158,7 @@ func ipFields(r *securityv1beta1.Rule) (out []string) {
 	return out
 }
 
-// reaches tells whether a rule may match on one of the ports.
+// mayMatchPorts reports whether r may match traffic to at least one of ports.
 func mayMatchPorts(r *securityv1beta1.Rule, ports []uint16) bool {
 	if len(r.GetTo()) == 0 {
 		return true
@@ -160,8 +172,10 @@ func mayMatchPorts(r *securityv1beta1.Rule, ports []uint16) bool {
 	})
 }
 
-// mayBe tells whether a ztunnel may find that a gateway is the client that a rule is about. Of addresses, which are not
-// known, it is assumed that an ALLOW rule has the right ones and a DENY rule has not.
+// mayMatchGateway reports whether ztunnel may match r, a rule of a policy in
+// namespace, when the gateway g is the client. The gateway's addresses are
+// unknown, so address fields are assumed to match in an ALLOW rule and not to
+// match in a DENY rule.
 func mayMatchGateway(r *securityv1beta1.Rule, namespace string, g *Gateway, allow bool) bool {
 	ns, sa := g.identity()
 	client := ztunnelClient{ns, sa, namespace, allow}
@@ -186,10 +200,10 @@ func mayMatchGateway(r *securityv1beta1.Rule, namespace string, g *Gateway, allo
 	})
 }
 
-// client is who a ztunnel sees.
+// A ztunnelClient is the client of a connection as ztunnel sees it.
 type ztunnelClient struct {
 	namespace, account string
-	policyNamespace    string // of a service account without one
+	policyNamespace    string // default namespace for serviceAccounts
 	addressMatches     bool
 }
 
@@ -212,7 +226,8 @@ func (c ztunnelClient) matchesSource(s *securityv1beta1.Source) bool {
 	return true
 }
 
-// principal compares without regard to the trust domain: which one it is is not known here, and there may be aliases.
+// matchesPrincipal reports whether the principal v matches the client. It
+// ignores the trust domain, which is not known here and may have aliases.
 func (c ztunnelClient) matchesPrincipal(v string) bool {
 	td, _, _ := strings.Cut(v, "/")
 	if td == "" || strings.Contains(td, "*") {
@@ -229,7 +244,8 @@ func (c ztunnelClient) matchesServiceAccount(v string) bool {
 	return ns == c.namespace && sa == c.account
 }
 
-// matches compares as a ztunnel does: a wildcard stands at one end.
+// matchesWildcard reports whether s matches pattern, which may have a * at one
+// end, as in ztunnel.
 func matchesWildcard(pattern, s string) bool {
 	if x, ok := strings.CutPrefix(pattern, "*"); ok {
 		return strings.HasSuffix(s, x)
@@ -240,7 +256,9 @@ func matchesWildcard(pattern, s string) bool {
 	return pattern == s
 }
 
-// everywhere warns of what is a mistake whoever enforces the policy.
+// checkRuleValues reports pitfalls in the values of the policy's rules:
+// malformed principals, and source IP addresses in a policy that a waypoint
+// enforces.
 func (e *enforcementQuery) checkRuleValues() {
 	atWaypoint := slices.ContainsFunc(e.result.By, func(b EnforcedBy) bool { return b.Enforcer == ByWaypoint })
 	for i, r := range e.policy.Spec.GetRules() {
@@ -266,7 +284,8 @@ func (e *enforcementQuery) checkRuleValues() {
 	}
 }
 
-// spiffe warns of identities that are written as a certificate has them.
+// checkPrincipalFormat reports the principals that can never match because they
+// have the spiffe:// prefix or are IP addresses.
 func (e *enforcementQuery) checkPrincipalFormat(field string, principals []string) {
 	for _, p := range principals {
 		if rest, ok := strings.CutPrefix(p, spiffePrefix); ok {

@@ -8,8 +8,11 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// A ztunnel behind a waypoint sees the waypoint as the client. Which rules of a policy in namespace shop may be about it, if it runs there as service account
-// waypoint: of addresses, which are not known, an ALLOW rule is taken to have the right ones, and a DENY rule not.
+// TestMayMatchGateway verifies which rules of a policy in namespace shop may
+// match a waypoint that runs there with the service account "waypoint". This
+// matters because ztunnel sees the waypoint as the client. The waypoint's
+// addresses are unknown, so they are assumed to match in an ALLOW rule and not
+// in a DENY rule.
 func TestMayMatchGateway(t *testing.T) {
 	waypoint := &Gateway{Namespace: "shop", Name: "waypoint"}
 	for _, c := range []struct {
@@ -18,11 +21,13 @@ func TestMayMatchGateway(t *testing.T) {
 	}{
 		{`{}`, true, true},
 		{`from: [{source: {principals: [cluster.local/ns/shop/sa/waypoint]}}]`, true, true},
-		{`from: [{source: {principals: [other.example/ns/shop/sa/waypoint]}}]`, true, true}, // the trust domain may have an alias
+		// The trust domain may have an alias.
+		{`from: [{source: {principals: [other.example/ns/shop/sa/waypoint]}}]`, true, true},
 		{`from: [{source: {principals: ["*/sa/waypoint"]}}]`, true, true},
 		{`from: [{source: {principals: ["cluster.local/ns/shop/*"]}}]`, true, true},
 		{`from: [{source: {principals: ["*"]}}]`, true, true},
-		{`from: [{source: {principals: [/ns/shop/sa/waypoint]}}]`, false, false}, // every identity has a trust domain
+		// Every identity has a trust domain.
+		{`from: [{source: {principals: [/ns/shop/sa/waypoint]}}]`, false, false},
 		{`from: [{source: {principals: ["cluster.local/ns/web/*"]}}]`, false, false},
 		{`from: [{source: {principals: [cluster.local/ns/shop/sa/web]}}]`, false, false},
 		{`from: [{source: {principals: [cluster.local/ns/shop/sa/web]}}, {source: {namespaces: [shop]}}]`, true, true},
@@ -37,7 +42,8 @@ func TestMayMatchGateway(t *testing.T) {
 		{`from: [{source: {serviceAccounts: [web]}}]`, false, false},
 		{`from: [{source: {notServiceAccounts: [shop/waypoint]}}]`, false, false},
 		{`from: [{source: {ipBlocks: [10.0.0.0/8]}}]`, true, false},
-		{`from: [{source: {requestPrincipals: ["*"]}}]`, false, false}, // of which a ztunnel leaves nothing
+		// Empty after conversion for ztunnel.
+		{`from: [{source: {requestPrincipals: ["*"]}}]`, false, false},
 		{
 			`when: [{key: source.namespace, values: [shop]}, {key: source.principal, notValues: [cluster.local/ns/shop/sa/web]}]`, true, true,
 		},

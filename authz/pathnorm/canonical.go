@@ -2,16 +2,17 @@ package pathnorm
 
 import "slices"
 
-// What becomes of a byte of a path. The classes are those of the URL library that Envoy uses (the WHATWG URL standard's path
-// state, with unreserved characters decoded).
+// A byteClass specifies how canonicalize treats a byte of a path. The classes
+// are those of the URL library that Envoy uses, which implements the path state
+// of the WHATWG URL standard and decodes unreserved characters.
 type byteClass uint8
 
 const (
-	classKeep    byteClass = iota // kept; if it was escaped it stays escaped
-	classEncode                   // written as %XX; if it was escaped it stays escaped
-	classDecode                   // unreserved: kept, and an escaped one is decoded
-	classDot                      // "." and the slashes
-	classInvalid                  // NUL: the path is refused, escaped or not
+	classKeep    byteClass = iota // unchanged, whether escaped or not
+	classEncode                   // written as %XX; an escape is kept
+	classDecode                   // unreserved; an escape is decoded
+	classDot                      // ".", which may form a dot segment
+	classInvalid                  // NUL, escaped or not; rejects the path
 )
 
 var byteClasses = func() (t [256]byteClass) {
@@ -37,17 +38,20 @@ var byteClasses = func() (t [256]byteClass) {
 	return t
 }()
 
-// isNormal is a quick check that canonicalize would change nothing: true only if it is certain.
+// isCanonical is a fast check for whether canonicalize would leave path
+// unchanged. It returns true only if that is certain.
 func isCanonical(path string) bool {
 	if path[0] != '/' {
 		return false
 	}
 	for i := 0; i < len(path); i++ {
 		switch byteClasses[path[i]] {
-		case classEncode, classInvalid: // "%" is among them
+		case classEncode, classInvalid: // includes "%"
 			return false
 		case classDot:
-			if path[i-1] == '/' { // may be a dot segment; a name that only begins with a dot takes the slow way too
+			// This may be a dot segment. A name that merely starts with a dot
+			// also takes the slow path.
+			if path[i-1] == '/' {
 				return false
 			}
 		}
@@ -55,11 +59,13 @@ func isCanonical(path string) bool {
 	return true
 }
 
-// canonicalize is RFC 3986, 5.2.4 and 6.2.2 as browsers do it.
+// canonicalize normalizes path according to RFC 3986, sections 5.2.4 and 6.2.2,
+// in the way that browsers do. It returns false if path contains a NUL, escaped
+// or not.
 func canonicalize(path string) (string, bool) {
 	out := make([]byte, 0, len(path)+8)
 	ok := true
-	stray := -1 // where in out the last "%" is that begins no escape
+	stray := -1 // index in out of the last stray "%"
 	if path[0] != '/' && path[0] != '\\' {
 		out = append(out, '/')
 	}
@@ -71,17 +77,17 @@ func canonicalize(path string) (string, bool) {
 			i++
 
 		case len(out) > 0 && out[len(out)-1] == '/' && dotLen(path[i:]) > 0:
-			// A segment that begins with a dot, or an escaped one.
+			// The segment starts with a dot, which may be escaped.
 			rest := path[i:]
 			one := dotLen(rest)
 			two := dotLen(rest[one:])
 			switch {
-			case atSegmentEnd(rest[one:]): // "." at the end or before a slash: gone, with its slash
+			case atSegmentEnd(rest[one:]): // ".": drop the segment and its slash
 				i += one
 				if i < len(path) {
 					i++
 				}
-			case two > 0 && atSegmentEnd(rest[one+two:]): // "..": so is the segment before it
+			case two > 0 && atSegmentEnd(rest[one+two:]): // "..": also drop the previous segment
 				if out = out[:parentPathLen(out)]; stray >= len(out) {
 					stray = -1
 				}
@@ -89,7 +95,7 @@ func canonicalize(path string) (string, bool) {
 				if i < len(path) {
 					i++
 				}
-			default: // a name that begins with a dot
+			default: // a name that starts with a dot
 				out = append(out, '.')
 				i += one
 			}
@@ -128,8 +134,10 @@ func canonicalize(path string) (string, bool) {
 	return string(out), ok
 }
 
-// separate keeps a stray "%" from becoming the beginning of an escape by what was decoded behind it: of "%%34e" it makes
-// "%254e", not "%4e". rest is the input that follows.
+// escapeStrayPercent prevents the stray "%" at out[stray] from forming an
+// escape with characters that were decoded after it. For example, "%%34e"
+// becomes "%254e" instead of "%4e". The argument rest is the remaining input.
+// It returns the updated out.
 func escapeStrayPercent(out []byte, stray int, rest string) []byte {
 	if stray < 0 || stray < len(out)-3 {
 		return out
@@ -147,7 +155,8 @@ func escapeStrayPercent(out []byte, stray int, rest string) []byte {
 	return slices.Insert(out, stray+1, '2', '5')
 }
 
-// dotLen is the length of a leading "." or "%2e".
+// dotLen returns the length of a leading "." or "%2e" in s, or 0 if there is
+// none.
 func dotLen(s string) int {
 	switch {
 	case s != "" && s[0] == '.':
@@ -160,7 +169,8 @@ func dotLen(s string) int {
 
 func atSegmentEnd(s string) bool { return s == "" || s[0] == '/' || s[0] == '\\' }
 
-// parent is the length of out without its last segment; out ends with a slash, and the root has no parent but itself.
+// parentPathLen returns the length of out without its last segment. The slice
+// out must end with a slash. The root is its own parent.
 func parentPathLen(out []byte) int {
 	i := len(out) - 1
 	for i > 0 && out[i-1] != '/' {

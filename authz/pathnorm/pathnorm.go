@@ -1,29 +1,37 @@
-// Package pathnorm normalises request paths as Envoy's HTTP connection manager does, so that policy, routes and the backend
-// all see one form. It is the same for the proxy and for whoever evaluates policy offline.
+// Package pathnorm normalizes request paths as Envoy's HTTP connection manager
+// does, so that policies, routes and the backend all see the same path. The
+// proxy and the offline policy tools both use it.
 //
-// The steps and their order are Envoy's (1.40): escaped slashes first, then RFC 3986 normalisation (normalize_path), then
-// merging of slashes (merge_slashes), so that a slash which only appears by decoding is merged too. A dot segment with parameters,
-// "/..;x/", is taken for the dot segment before it is resolved, since some backends read it as that. Istio's mesh-wide
-// pathNormalization sets them: NONE, BASE (the default), MERGE_SLASHES, DECODE_AND_MERGE_SLASHES.
+// The steps and their order are the same as in Envoy 1.40. Escaped slashes are
+// decoded first. Then the path is normalized according to RFC 3986
+// (normalize_path). Slashes are merged last (merge_slashes), so that a slash
+// produced by decoding is merged too. A dot segment with parameters, such as
+// "/..;x/", is treated as a plain dot segment, because some backends interpret
+// it that way. Istio's mesh-wide pathNormalization setting selects the steps:
+// NONE, BASE (the default), MERGE_SLASHES or DECODE_AND_MERGE_SLASHES.
 //
-// BASE leaves //admin, /%2fadmin, /%5cadmin and /;/admin as they are: a policy on /admin does not match them. That is Envoy's
-// verdict and Istio's documented behaviour; see [Suspicious] for pointing it out.
+// BASE leaves //admin, /%2fadmin, /%5cadmin and /;/admin unchanged, so a policy
+// on /admin does not match them. This is how Envoy behaves and how Istio
+// documents it. Use [Suspicious] to warn about such paths.
 package pathnorm
 
 import "strings"
 
-// Options is which steps are taken.
+// Options select the normalization steps to apply.
 type Options struct {
-	// Normalize: dots are resolved, "\" becomes "/", unreserved characters are decoded, unsafe ones encoded.
+	// Normalize resolves dot segments, replaces "\" with "/", decodes
+	// unreserved characters and encodes unsafe ones.
 	Normalize bool
-	// MergeSlashes: several slashes become one.
+	// MergeSlashes replaces consecutive slashes with a single slash.
 	MergeSlashes bool
-	// UnescapeSlashes: %2F and %5C (in any case) become "/" and "\" first. The caller decides what a change means: forward,
-	// redirect or reject.
+	// UnescapeSlashes decodes %2F and %5C, in either case, to "/" and "\"
+	// before the other steps. The caller decides whether to forward, redirect
+	// or reject a request whose path was changed by this step.
 	UnescapeSlashes bool
 }
 
-// Istio's modes (MeshConfig.pathNormalization).
+// These are the options for Istio's normalization modes
+// (MeshConfig.pathNormalization).
 var (
 	None                  = Options{}
 	Base                  = Options{Normalize: true}
@@ -31,11 +39,14 @@ var (
 	DecodeAndMergeSlashes = Options{Normalize: true, MergeSlashes: true, UnescapeSlashes: true}
 )
 
-// Normalize returns the normalised path-and-query. unescaped tells that an escaped slash was decoded. ok is false when the path
-// cannot be normalised (an encoded or plain NUL): the request must be refused with 400.
+// Normalize normalizes target, a path with an optional query. The result
+// unescaped reports whether an escaped slash was decoded. The result ok is
+// false if the path cannot be normalized because it contains a NUL, escaped or
+// not. The request must then be rejected with status 400.
 //
-// The query is not touched. A path that needs no change is returned as it is, without an allocation. "*" and "" (OPTIONS *,
-// CONNECT) are left alone.
+// The query is not modified. If the path needs no change, target is returned
+// without an allocation. The targets "*" (OPTIONS) and "" (CONNECT) are
+// returned unchanged.
 func Normalize(target string, o Options) (result string, unescaped, ok bool) {
 	if target == "" || target == "*" {
 		return target, false, true
@@ -74,7 +85,8 @@ func Normalize(target string, o Options) (result string, unescaped, ok bool) {
 	return path + query, unescaped, true
 }
 
-// StripFragment cuts what follows "#", in the path or in the query.
+// StripFragment returns target without the first "#" and everything after it,
+// whether the "#" is in the path or in the query.
 func StripFragment(target string) string {
 	if i := strings.IndexByte(target, '#'); i >= 0 {
 		return target[:i]
@@ -82,8 +94,10 @@ func StripFragment(target string) string {
 	return target
 }
 
-// Suspicious tells whether a normalised path has a form that a backend may read as another path: empty or parameterised
-// segments, escaped slashes, backslashes or percent signs. Policy still decides on the path as it is; this is for warnings.
+// Suspicious reports whether a backend might interpret the normalized target as
+// a different path. That is the case if the path has empty segments, segment
+// parameters, or escaped slashes, backslashes, dots or percent signs.
+// Suspicious is meant for warnings; policies still evaluate the path as it is.
 func Suspicious(target string) bool {
 	path := target
 	if i := strings.IndexByte(path, '?'); i >= 0 {
@@ -104,8 +118,9 @@ func Suspicious(target string) bool {
 	return false
 }
 
-// dropDotParameters cuts the parameters of dot segments that are written out: "/..;x/" becomes "/../". An escaped dot, and "\", are
-// not looked at: both get their meaning only later.
+// dropDotParameters removes the parameters from literal dot segments, so that
+// "/..;x/" becomes "/../". It ignores escaped dots and "\", which are
+// interpreted only in a later step.
 func dropDotParameters(path string) string {
 	var b strings.Builder
 	for segment := range strings.SplitSeq(path, "/") {
@@ -120,9 +135,13 @@ func dropDotParameters(path string) string {
 	return joined[:len(joined)-1]
 }
 
-// StripParameters takes the parameters off each segment of a path without a query: of "/a;v=1/b;w" it leaves "/a/b". Policy and routes
-// see this with ignore_path_parameters_in_path_matching, as in Envoy since 1.39.1. An escaped ";" begins none. It allocates only when a
-// segment before the last has parameters.
+// StripParameters removes the parameters from each segment of path, which must
+// not include a query. For example, "/a;v=1/b;w" becomes "/a/b". An escaped ";"
+// does not start a parameter. With ignore_path_parameters_in_path_matching,
+// policies and routes see this form of the path, as in Envoy since 1.39.1.
+//
+// StripParameters allocates only if a segment other than the last has
+// parameters.
 func StripParameters(path string) string {
 	first := strings.IndexByte(path, ';')
 	if first < 0 {
@@ -164,8 +183,9 @@ func unescapeSlashes(path string) string {
 	return b.String()
 }
 
-// mergeSlashes keeps a path of nothing but slashes as "//", as Envoy does: it takes the first for where the path begins and the
-// last for where it ends.
+// mergeSlashes replaces consecutive slashes in path with a single slash. A path
+// that consists only of slashes becomes "//", because Envoy preserves the
+// leading and the trailing slash separately.
 func mergeSlashes(path string) string {
 	if strings.Trim(path, "/") == "" {
 		return "//"

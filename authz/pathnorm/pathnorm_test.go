@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// What Envoy answers for these was observed on a real one (stock build, istiod's config).
+// TestNormalize verifies Normalize against results that were observed on a
+// stock Envoy build with configuration from istiod.
 func TestNormalize(t *testing.T) {
 	for _, c := range []struct {
 		mode     Options
@@ -37,7 +38,7 @@ func TestNormalize(t *testing.T) {
 		{Base, "/.//admin", "//admin"},
 		{Base, "/%zz%", "/%zz%"},
 		{Base, "/a|b", "/a%7Cb"},
-		// What is decoded behind a stray "%" must not make an escape of it.
+		// Characters decoded after a stray "%" must not turn it into an escape.
 		{Base, "/%%34e", "/%254e"},
 		{Base, "/%4%31", "/%2541"},
 		{Base, "/%%4%39%32e", "/%%25492e"},
@@ -45,7 +46,7 @@ func TestNormalize(t *testing.T) {
 		{Base, "/b%2", "/b%2"},
 		{Base, "/%/../bc%41", "/bcA"},
 		{Base, "/%/..%41", "/%/..A"},
-		// A dot segment is one with its parameters too.
+		// A dot segment with parameters is still a dot segment.
 		{Base, "/a/..;/b", "/b"},
 		{Base, "/a/..;x=1/b", "/b"},
 		{Base, "/.;a", "/"},
@@ -63,7 +64,7 @@ func TestNormalize(t *testing.T) {
 		{Base, "*", "*"},
 		{MergeSlashes, "//a///b?c//d", "/a/b?c//d"},
 		{MergeSlashes, "/a//../b", "/a/b"},
-		{MergeSlashes, "///", "//"}, // odd, but Envoy's
+		{MergeSlashes, "///", "//"}, // odd, but the same as in Envoy
 		{DecodeAndMergeSlashes, "/%2f", "//"},
 		{DecodeAndMergeSlashes, "/a%2F%2fb%5Cc", "/a/b/c"},
 		{DecodeAndMergeSlashes, "/x/..%2fadmin", "/admin"},
@@ -94,7 +95,8 @@ func TestOnlyUnreservedBytesAreDecoded(t *testing.T) {
 	}
 }
 
-// A second pass changes nothing, unless the first made an escape out of a stray percent sign.
+// FuzzNormalizeTwice verifies that, in every mode, a successfully normalized
+// path starts with a slash.
 func FuzzNormalizeTwice(f *testing.F) {
 	for _, s := range []string{"/a/../b", "/%2e/%2e", `\\..\`, "/a%00", "/..%2f", "/%%32%65"} {
 		f.Add(s)
@@ -119,7 +121,8 @@ func TestNormalizedPathDoesNotAllocate(t *testing.T) {
 	}
 }
 
-// Observed on Envoy 1.40: an escaped slash is no slash, and an escaped semicolon no semicolon.
+// TestStripParameters verifies the behavior observed on Envoy 1.40, in which an
+// escaped slash or semicolon is not a delimiter.
 func TestStripParameters(t *testing.T) {
 	for path, want := range map[string]string{
 		"/a/b": "/a/b", "/hello;x=1": "/hello", "/a;1/b;2": "/a/b", "/a;x=/b": "/a/b", "/a/b/;x": "/a/b/",

@@ -13,7 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// compile makes the chain of policies that a request has to pass.
+// compile parses sources and returns the chain of policies that apply to the
+// application.
 func (o *Options) compile(sources []manifest.Source) (authz.Chain, error) {
 	set, err := manifest.Read(sources, manifest.Options{})
 	if err != nil {
@@ -59,7 +60,8 @@ func (o *Options) compile(sources []manifest.Source) (authz.Chain, error) {
 	return chain, nil
 }
 
-// tell says what of the files the program has to do itself.
+// logUnenforcedSettings logs the settings in set that the application has to
+// implement itself: token verification and non-default path normalization.
 func (o *Options) logUnenforcedSettings(set *manifest.Set) {
 	if n := len(set.Authentications); n > 0 {
 		o.logger().Info("RequestAuthentication resources are not enforced; verify tokens in your application and pass "+
@@ -71,7 +73,8 @@ func (o *Options) logUnenforcedSettings(set *manifest.Set) {
 	}
 }
 
-// target finds the Service that the program stands for.
+// serviceTarget returns the target for the Service that the application
+// implements.
 func (o *Options) serviceTarget(set *manifest.Set) (manifest.Target, error) {
 	choice := manifest.TargetOptions{For: o.For}
 	if choice.For == "" && !slices.ContainsFunc(set.Policies, func(p manifest.Policy) bool {
@@ -81,7 +84,7 @@ func (o *Options) serviceTarget(set *manifest.Set) (manifest.Target, error) {
 		if err != nil {
 			return manifest.Target{}, err
 		}
-		choice.For = "Service/" + namespace + "/program" // none of the policies cares for its name
+		choice.For = "Service/" + namespace + "/program" // no policy refers to the name
 	}
 	target, err := set.Target(choice)
 	if err != nil {
@@ -91,7 +94,9 @@ func (o *Options) serviceTarget(set *manifest.Set) (manifest.Target, error) {
 	return target, nil
 }
 
-// onlyNamespace is that of the policies, apart from those of the whole mesh.
+// inferNamespace returns the single namespace of the policies in set, ignoring
+// mesh-wide policies in the root namespace. It returns an error if the policies
+// are in several namespaces.
 func inferNamespace(set *manifest.Set) (string, error) {
 	found := map[string]bool{}
 	for i := range set.Policies {
@@ -110,7 +115,8 @@ func inferNamespace(set *manifest.Set) (string, error) {
 	}
 }
 
-// pods is the target of the sidecar that the program would have.
+// sidecarTarget returns the target for the sidecar that the application's pods
+// would have in a mesh.
 func (o *Options) sidecarTarget(set *manifest.Set, target manifest.Target) (istio.Target, error) {
 	t := target.Target
 	t.Gateway, t.Objects = istio.Object{}, nil
@@ -142,9 +148,11 @@ func (o *Options) sidecarTarget(set *manifest.Set, target manifest.Target) (isti
 	return t, nil
 }
 
-// plain keeps the text of errors, and not their types, which are not stable.
+// stripErrorTypes returns an error with the same message as err but without its
+// concrete types, which are not part of the stable API. A joined error stays a
+// joined error.
 func stripErrorTypes(err error) error {
-	if joined, ok := err.(interface{ Unwrap() []error }); ok { //nolint:errorlint // the outermost list
+	if joined, ok := err.(interface{ Unwrap() []error }); ok { //nolint:errorlint // only the outermost list is split
 		var out []error
 		for _, inner := range joined.Unwrap() {
 			out = append(out, errors.New(inner.Error()))

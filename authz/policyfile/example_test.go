@@ -21,7 +21,7 @@ spec:
   - to: [{operation: {methods: [GET]}}]
 `
 
-// A folder of policies, and what it says of a request.
+// This example loads a directory of policies and evaluates two requests.
 func ExampleLoad() {
 	dir, err := os.MkdirTemp("", "policies")
 	if err != nil {
@@ -45,7 +45,7 @@ func ExampleLoad() {
 	// false
 }
 
-// A string of policies. Verdicts print.
+// This example parses policies from a string and prints the decisions.
 func ExampleParse() {
 	chain, err := policyfile.Parse(allowGetPolicy)
 	if err != nil {
@@ -62,7 +62,8 @@ func ExampleParse() {
 	// policies:1: document 1, AuthorizationPolicy: apiVersion is missing
 }
 
-// Policies that change while the program runs, and a mistake that does not open it.
+// This example changes policies while the program runs. An invalid change
+// leaves the previous policies in effect.
 func ExampleOptions_Watch() {
 	dir, err := os.MkdirTemp("", "policies")
 	if err != nil {
@@ -70,7 +71,7 @@ func ExampleOptions_Watch() {
 		return
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
-	save := func(text string) { // by a rename, so that the file is never seen empty
+	save := func(text string) { // renames, so the file is never empty
 		draft := filepath.Join(dir, "cart.draft")
 		if err := errors.Join(os.WriteFile(draft, []byte(text), 0o600),
 			os.Rename(draft, filepath.Join(dir, "cart.yaml"))); err != nil {

@@ -15,20 +15,23 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// Bounds of what is read, so that a wrong path ends with an error and not with the program's memory. Twenty thousand policies have some 10 MB.
+// These limits ensure that a wrong path results in an error instead of
+// exhausting the application's memory. For comparison, twenty thousand policies
+// take about 10 MB.
 const (
 	maxTotalBytes = 256 << 20
-	maxDirDepth   = 32 // of folders
+	maxDirDepth   = 32 // levels of nested directories
 )
 
-// files are what was found under the paths at one time.
+// A fileSnapshot holds the contents of the policy files at one point in time.
 type fileSnapshot struct {
 	sources []manifest.Source
-	digest  [sha256.Size]byte // of names and contents, and of err
-	err     error             // what could not be read
+	digest  [sha256.Size]byte // hash of the names, contents and err
+	err     error             // errors from reading the files
 }
 
-// read reads all files, which are decided about as they are then.
+// readSnapshot reads all policy files under paths into memory, so that later
+// steps work on the contents at that time.
 func (o *Options) readSnapshot(paths []string) fileSnapshot {
 	r := fileReader{fsys: o.FS, visitedDirs: map[string]bool{}}
 	if len(paths) == 0 {
@@ -51,8 +54,10 @@ func (o *Options) readSnapshot(paths []string) fileSnapshot {
 }
 
 type fileReader struct {
-	fsys        fs.FS           // nil: the files of this machine
-	visitedDirs map[string]bool // folders, by their real path: symbolic links may go round in circles
+	fsys fs.FS // if nil, the OS file system is used
+	// visitedDirs holds the real paths of the directories read so far, because
+	// symbolic links can form cycles.
+	visitedDirs map[string]bool
 	sources     []manifest.Source
 	totalBytes  int64
 	errs        []error
@@ -95,11 +100,13 @@ func (r *fileReader) addDir(name string, depth int) {
 		return
 	}
 	for _, e := range entries {
-		if strings.HasPrefix(e.Name(), ".") || len(r.errs) > 0 { // a ConfigMap's ..data is what the other files lead to
+		// Skipping hidden entries also skips a mounted ConfigMap's ..data, to
+		// which the other entries link.
+		if strings.HasPrefix(e.Name(), ".") || len(r.errs) > 0 {
 			continue
 		}
 		file := r.joinPath(name, e.Name())
-		info, err := r.stat(file) // of what a link leads to
+		info, err := r.stat(file) // follows symbolic links
 		switch {
 		case err != nil:
 			r.errs = append(r.errs, err)

@@ -1,24 +1,36 @@
-// Package policyfile makes an [authz.Chain] of files with Istio's AuthorizationPolicy objects, and follows the files when they change.
+// Package policyfile builds an [authz.Chain] from files that contain Istio
+// AuthorizationPolicy objects, and can reload the files when they change.
 //
-//	chain, err := policyfile.Load("policies/")         // once
-//	chain, err := policyfile.Parse(text)               // of a string
-//	watcher, err := policyfile.Watch("/etc/policies")  // such as a mounted ConfigMap; watcher.Current() is the chain that holds now
+//	chain, err := policyfile.Load("policies/")        // read once
+//	chain, err := policyfile.Parse(text)              // read from a string
+//	watcher, err := policyfile.Watch("/etc/policies") // such as a mounted ConfigMap
 //
-// All are what httpauthz.Middleware and the interceptors of grpcauthz take.
+// A Watcher's Current method returns the active chain. You can pass a chain or
+// a Watcher to httpauthz.Middleware and to the interceptors of grpcauthz.
 //
-// # What is read
+// # Input
 //
-// YAML and JSON as kubectl takes and prints it: files, and folders with all their subfolders (*.yaml, *.yml and *.json; hidden files are passed over).
-// The files may also come from an [fs.FS], such as an embed.FS. What is wrong is an error that names file, line and field, and all that is wrong comes
-// at once. An input without a policy for the program is an error too: a guard without policies would be none.
+// The package reads YAML and JSON in the formats that kubectl accepts and
+// prints. A path can name a file or a directory. Directories are searched
+// recursively for *.yaml, *.yml and *.json files, and hidden files are skipped.
+// The files can also be read from an [fs.FS], such as an embed.FS.
 //
-// # Whom the policies guard
+// Errors name the file, line and field, and all problems are reported together.
+// It is also an error if no policy applies to the application, because the
+// application would then be unprotected.
 //
-// The program stands for one Service of a mesh: the only one that the policies name in targetRefs, or [Options].For. Policies with targetRefs count as at its
-// waypoint. Those with a selector, and those of the whole namespace or mesh, count as at its pods' sidecar. A request has to pass both, as in a mesh: where both
-// have ALLOW policies, one of each has to match.
+// # Which policies apply
 //
-// A RequestAuthentication is not enforced: verifying tokens is the program's part, which then says with httpauthz.Options.Claims what is in them.
+// The application represents one Service of a mesh. That is the only Service
+// that the policies name in targetRefs, or the one given in [Options].For.
+// Policies with targetRefs are enforced as they would be by the Service's
+// waypoint. Policies with a selector, and namespace-wide and mesh-wide
+// policies, are enforced as they would be by a sidecar in the Service's pods.
+// As in a mesh, a request must pass both groups. If both groups contain ALLOW
+// policies, one policy from each must match.
+//
+// RequestAuthentication objects are not enforced. The application must verify
+// tokens itself and pass their claims with httpauthz.Options.Claims.
 package policyfile
 
 import (
@@ -30,29 +42,45 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// Options say where policies are, and for whom. The zero value takes files of this machine.
+// Options specify how policies are read and which of them apply. The zero value
+// reads from the operating system's file system.
 type Options struct {
-	// FS has the files. Paths are then as io/fs wants them: with slashes, and none at the start; "." is all of it.
+	// FS, if non-nil, is the file system to read from. Paths must then follow
+	// the rules of io/fs: they are slash-separated and have no leading slash,
+	// and "." is the root.
 	FS fs.FS
-	// For is the Service that the program stands for, as Service/<namespace>/<name>; a ServiceEntry or a Gateway may be named likewise. Default: the
-	// only one that the policies leave. Policies for others are passed over.
+	// For names the Service that the application implements, as
+	// Service/<namespace>/<name>. A ServiceEntry or a Gateway can be named in
+	// the same form. Policies for other targets are ignored. If For is empty,
+	// the policies must identify exactly one target.
 	For string
-	// Labels are those of the program's pods, for policies with a selector. Default: as these say, if they all say the same and For is not set.
+	// Labels are the labels of the application's pods, which are matched
+	// against policies with a selector. If Labels is nil and For is empty, the
+	// labels are taken from the selectors, which must then all be equal.
 	Labels map[string]string
 
-	// Every is how often Watch looks for changes. Default: a second. A change holds when it has been seen twice, so that no half-written file does.
+	// Every is the interval at which Watch checks for changes. The default is
+	// one second. A change is applied only after two consecutive checks have
+	// seen the same contents, so that a partially written file is not loaded.
 	Every time.Duration
-	// Changed is told by Watch what came of each change: nil, and the new policies hold; or what is wrong with them, and the last good ones go on
-	// holding. It is called on the watcher's goroutine, which waits for it. Default: nobody is told but Log.
+	// Changed, if non-nil, is called by the Watcher after each reload. The
+	// error is nil if the new policies are active. Otherwise it describes why
+	// they are invalid, and the last valid policies stay in effect. Changed
+	// runs on the Watcher's goroutine and blocks further reloads until it
+	// returns.
 	Changed func(error)
-	// Log is told what was assumed, what does not count, and by Watch each change. Default: slog.Default.
+	// Log receives notes about policies and settings that are not enforced as
+	// written, and the result of each reload. If Log is nil, [slog.Default] is
+	// used.
 	Log *slog.Logger
 }
 
-// Load reads policies with zero [Options].
+// Load reads the policies in the given files and directories, using the zero
+// [Options].
 func Load(paths ...string) (authz.Chain, error) { return Options{}.Load(paths...) }
 
-// Load reads the policies of files and folders. A policy with placeholders, such as a Helm template, is an error.
+// Load reads the policies in the given files and directories. A policy that
+// contains placeholders, such as a Helm template, is an error.
 func (o Options) Load(paths ...string) (authz.Chain, error) {
 	files := o.readSnapshot(paths)
 	if files.err != nil {
@@ -61,10 +89,10 @@ func (o Options) Load(paths ...string) (authz.Chain, error) {
 	return o.compile(files.sources)
 }
 
-// Parse reads policies from text in YAML or JSON, with zero [Options].
+// Parse reads policies from text in YAML or JSON, using the zero [Options].
 func Parse(text string) (authz.Chain, error) { return Options{}.Parse(text) }
 
-// Parse reads the policies of a text in YAML or JSON, such as a string of the program. FS does not count.
+// Parse reads policies from text in YAML or JSON. It ignores o.FS.
 func (o Options) Parse(text string) (authz.Chain, error) {
 	return o.compile([]manifest.Source{{Name: "policies", Data: []byte(text)}})
 }

@@ -29,7 +29,8 @@ func newGetRequest(path string) *authz.Request {
 
 const cartTargetRefs = `targetRefs: [{kind: Service, group: "", name: cart}]`
 
-// Which of a folder's policies are for the program, and what is an error.
+// TestPolicySelection verifies which policies in a directory apply to the
+// application, and which combinations of policies and options are errors.
 func TestPolicySelection(t *testing.T) {
 	cart := policyYAML("shop", "cart", `{`+cartTargetRefs+`, rules: [{to: [{operation: {paths: [/cart, /both]}}]}]}`)
 	reviews := policyYAML("shop", "reviews",
@@ -45,7 +46,7 @@ func TestPolicySelection(t *testing.T) {
 		name    string
 		files   string
 		options policyfile.Options
-		allowed string // of the paths
+		allowed string // the paths that are allowed
 		err     string
 	}{
 		{"the only Service", cart, policyfile.Options{}, "/cart /both", ""},
@@ -103,7 +104,8 @@ func TestPolicySelection(t *testing.T) {
 	}
 }
 
-// A folder has other files too. What cannot be read is named.
+// TestLoadFilesAndDirectories verifies that Load ignores unrelated and hidden
+// files in a directory, and returns an error for a path that it cannot read.
 func TestLoadFilesAndDirectories(t *testing.T) {
 	dir := t.TempDir()
 	writeFile(t, filepath.Join(dir, "a", "p.yaml"), policyYAML("shop", "p", "{rules: [{}]}"))
@@ -127,7 +129,9 @@ func TestLoadFilesAndDirectories(t *testing.T) {
 	}
 }
 
-// A mounted ConfigMap changes as the kubelet does it: a link to a folder is swapped. Mistakes leave what was good in force.
+// TestWatchConfigMap verifies that a Watcher follows a mounted ConfigMap, which
+// the kubelet updates by swapping a symbolic link to a directory. After an
+// invalid update, the last valid policies stay in effect.
 func TestWatchConfigMap(t *testing.T) {
 	dir := t.TempDir()
 	version := 0

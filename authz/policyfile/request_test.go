@@ -14,7 +14,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/policyfile"
 )
 
-// chainOf compiles one policy per spec. The prefix "dry " marks a dry run.
+// parseSpecs returns a chain with one policy for each spec. The prefix "dry "
+// marks a dry-run policy.
 func parseSpecs(t *testing.T, specs ...string) authz.Chain {
 	t.Helper()
 	var text strings.Builder
@@ -40,7 +41,7 @@ type emptyFilterState struct{}
 func (emptyFilterState) FilterState(string) (string, bool) { return "", false }
 
 func TestPeerCertificateIsTheIdentity(t *testing.T) {
-	for _, rules := range []int{1, 200} { // Large sets are evaluated with an index.
+	for _, rules := range []int{1, 200} { // large sets use an index
 		var deny []string
 		for i := range rules - 1 {
 			deny = append(deny, fmt.Sprintf("{from: [{source: {namespaces: [n%d]}}]}", i))
@@ -102,8 +103,10 @@ func TestRequestSetters(t *testing.T) {
 	}
 }
 
-// For every combination of policies, a dry run predicts what enforcing them does,
-// and the middleware logs exactly the requests that would be newly denied.
+// TestDryRunPredictsEnforcement verifies, for every combination of policies,
+// that DecideAsEnforced predicts the effect of enforcing the dry-run policies.
+// It also verifies that the middleware logs exactly the requests that would be
+// newly denied.
 func TestDryRunPredictsEnforcement(t *testing.T) {
 	specs := []string{
 		"rules: [{to: [{operation: {methods: [GET]}}]}]",

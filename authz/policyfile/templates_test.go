@@ -8,7 +8,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/policyfile"
 )
 
-// What the command line leaves out of a repository is an error for a program: without it somebody might get in.
+// TestTemplatesAndInvalidFilesAreErrors verifies that Load fails on files that
+// the command-line tools skip in a repository, such as templates. Skipping such
+// a file could allow a request that it would have denied.
 func TestTemplatesAndInvalidFilesAreErrors(t *testing.T) {
 	policy := func(name, spec string) string {
 		return "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: " + name +

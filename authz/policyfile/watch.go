@@ -10,10 +10,12 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// Watcher has the policies that files say, and follows them. All its methods may be called by any number of goroutines at once.
+// A Watcher provides the policies from a set of files and reloads them when the
+// files change. Its methods are safe for concurrent use.
 //
-// It reads the files again and again, rather than to ask the system for events: that works for mounted ConfigMaps, where links change and not
-// files, and on every file system.
+// A Watcher polls the files instead of using file system notifications. Polling
+// works on every file system, and also for mounted ConfigMaps, which are
+// updated by swapping symbolic links.
 type Watcher struct {
 	options     Options
 	paths       []string
@@ -23,11 +25,13 @@ type Watcher struct {
 	stopped     chan struct{}
 }
 
-// Watch follows policies with zero [Options].
+// Watch reads policies and watches them for changes, using the zero [Options].
 func Watch(paths ...string) (*Watcher, error) { return Options{}.Watch(paths...) }
 
-// Watch reads the policies of files and folders, and follows them until Close. The error is one of the first reading. Later mistakes change nothing: the
-// last good policies go on holding, also where all files are gone.
+// Watch reads the policies in the given files and directories, and reloads them
+// on changes until [Watcher.Close] is called. It returns an error only if the
+// initial load fails. If a later reload fails, the last valid policies stay in
+// effect, even if all files have been deleted.
 func (o Options) Watch(paths ...string) (*Watcher, error) {
 	first := o.readSnapshot(paths)
 	if first.err != nil {
@@ -47,10 +51,11 @@ func (o Options) Watch(paths ...string) (*Watcher, error) {
 	return w, nil
 }
 
-// Current is the chain that holds now.
+// Current returns the active chain.
 func (w *Watcher) Current() authz.Chain { return *w.activeChain.Load() }
 
-// Err is what is wrong with the files, so that older policies hold than they say; nil if all is well.
+// Err returns the error of the most recent reload, or nil if it succeeded. A
+// non-nil error means that the active policies are older than the files.
 func (w *Watcher) Err() error {
 	if err := w.reloadErr.Load(); err != nil {
 		return *err
@@ -58,13 +63,15 @@ func (w *Watcher) Err() error {
 	return nil
 }
 
-// Close ends the watching. Current stays as it is. It may be called more than once, and by Options.Changed.
+// Close stops watching the files. [Watcher.Current] continues to return the
+// last active chain. Close may be called more than once, and from
+// Options.Changed.
 func (w *Watcher) Close() { w.stop() }
 
 func (w *Watcher) poll(known [sha256.Size]byte) {
 	ticker := time.NewTicker(w.options.Every)
 	defer ticker.Stop()
-	seen := known // the last time
+	seen := known // digest from the previous poll
 	for {
 		select {
 		case <-w.stopped:
@@ -80,7 +87,8 @@ func (w *Watcher) poll(known [sha256.Size]byte) {
 	}
 }
 
-// take puts new policies in force, if they are good.
+// reload compiles the policies in f and activates them if they are valid. It
+// reports the result to the log and to Options.Changed.
 func (w *Watcher) reload(f fileSnapshot) {
 	err := f.err
 	var chain authz.Chain

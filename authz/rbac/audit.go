@@ -10,25 +10,32 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// Audit is the audit_logging_options of a set of rules: which decisions to write down, and where. This package writes
-// nothing. Envoy 1.40 ignores the field, even a logger that it does not know; gRPC honours it.
+// Audit holds the audit_logging_options of a set of rules, which specify the
+// decisions to log and their destination. This package does not write audit
+// logs. gRPC supports the field. Envoy 1.40 ignores it, even if it names an
+// unknown logger.
 type Audit struct {
-	// OnDeny and OnAllow are audit_condition.
+	// OnDeny and OnAllow represent audit_condition. They report whether denied
+	// and allowed requests are to be logged.
 	OnDeny, OnAllow bool
-	// Stdout asks for a line on standard output: logger envoy.extensions.rbac.audit_loggers.stream.v3.StdoutAuditLog.
+	// Stdout reports whether records are to be written to standard output, as
+	// configured by the logger
+	// envoy.extensions.rbac.audit_loggers.stream.v3.StdoutAuditLog.
 	Stdout bool
-	// Unknown are the types of loggers that are optional and that this build does not have; to be reported.
+	// Unknown lists the type URLs of optional loggers that this build does not
+	// support. The caller should report them.
 	Unknown []string
 }
 
-// AuditOf returns the audit options of rules, nil if there are none. A logger that is unknown and not optional is an error
-// that names it.
+// AuditOf returns the audit options of rules, or nil if there are none. It
+// returns an error that names any logger that is unknown and not optional.
 func AuditOf(rules *rbacv3.RBAC) (*Audit, error) {
 	a, err := translateAudit(rules.GetAuditLoggingOptions())
 	return a, wrapField("audit_logging_options", err)
 }
 
-// Wants reports whether a decision is to be written down. A nil Audit wants none.
+// Wants reports whether d should be written to the audit log. It returns false
+// if a is nil.
 func (a *Audit) Wants(d authz.Decision) bool {
 	if a == nil {
 		return false

@@ -11,8 +11,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// BenchmarkCompile is what a push of 100,000 policies costs: 10,000 objects of ten rules each, of a principal and a path as istiod
-// writes them. It is also what an object that asks for namespaces costs, which is an expression to read.
+// BenchmarkCompile measures the compilation of 100,000 RBAC policies, as istiod
+// generates them for 10,000 objects with ten rules each. Every rule tests a
+// path and either a principal or a namespace. The namespace variant requires
+// parsing a regular expression.
 func BenchmarkCompile(b *testing.B) {
 	for name, c := range map[string]struct{ path, principal string }{
 		"principals-and-paths": {
@@ -38,7 +40,9 @@ func BenchmarkCompile(b *testing.B) {
 	}
 }
 
-// pushes are those made so far: with -count each benchmark runs several times, and they take longer to make than to compile.
+// benchmarkRulesCache caches the rules built by benchmarkRules. With -count,
+// each benchmark runs several times, and building the rules takes longer than
+// compiling them.
 var benchmarkRulesCache = map[string]*rbacv3.RBAC{}
 
 func benchmarkRules(b *testing.B, path, principal string) *rbacv3.RBAC {
@@ -61,7 +65,7 @@ func benchmarkRules(b *testing.B, path, principal string) *rbacv3.RBAC {
 		b.Fatal(err)
 	}
 	rules = &rbacv3.RBAC{}
-	if err := proto.Unmarshal(wire, rules); err != nil { // the strings are then as they come from a push
+	if err := proto.Unmarshal(wire, rules); err != nil { // allocates strings as a real push does
 		b.Fatal(err)
 	}
 	benchmarkRulesCache[path] = rules

@@ -14,12 +14,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// Compile makes a PolicySet of RBAC rules. Rules without policies are a set that denies everything (ALLOW) or nothing
-// (DENY, LOG). Nil rules, which mean that nothing is enforced, give a nil set.
+// Compile compiles RBAC rules into a PolicySet. Rules without policies yield a
+// set that denies everything (ALLOW) or nothing (DENY, LOG). Nil rules mean
+// that nothing is enforced, and yield a nil set.
 //
-// audit_logging_options change no verdict; [AuditOf] has them.
+// The audit_logging_options field does not affect decisions; use [AuditOf] to
+// read it.
 //
-// An error names the policy and the field; then the caller must refuse the traffic.
+// An error names the policy and the field. After an error, the caller must fail
+// closed.
 func Compile(rules *rbacv3.RBAC) (*authz.PolicySet, error) {
 	if rules == nil {
 		return nil, nil
@@ -36,7 +39,9 @@ func Compile(rules *rbacv3.RBAC) (*authz.PolicySet, error) {
 	return t.compile()
 }
 
-// layer is what a filter works on. Envoy refuses header rules in the network filter, which sees none.
+// A filterLayer distinguishes the HTTP RBAC filter from the network RBAC
+// filter. Envoy rejects header rules in the network filter, which has no access
+// to headers.
 type filterLayer uint8
 
 const (
@@ -44,13 +49,15 @@ const (
 	networkLayer
 )
 
-// validate refuses what the API's own constraints forbid, which Envoy refuses too, and fields that this build does not
-// know.
+// validateMessage returns an error if m violates the API's validation
+// constraints, as Envoy does, or if it contains fields that are unknown to this
+// build.
 func validateMessage(m interface {
 	proto.Message
 	Validate() error
 }) error {
-	// Side by side: of a large set, each of the two takes about as long as translating it.
+	// Run the two checks concurrently. For a large set, each takes about as
+	// long as the translation.
 	unknown := make(chan error, 1)
 	go func() { unknown <- rejectUnknownFields(m) }()
 	if err := m.Validate(); err != nil {
@@ -59,16 +66,18 @@ func validateMessage(m interface {
 	return <-unknown
 }
 
-// translation is what a set of rules, or a matcher tree, says in the terms of package authz.
+// A translation is a set of RBAC rules or a matcher tree that has been
+// converted to the types of package authz but not compiled yet.
 type translation struct {
 	action   authz.Action
 	policies []authz.Policy
 	audit    *Audit
 
-	// A matcher tree has these in place of the three above.
+	// isTree is true for a matcher tree, which uses rules and hasLogAction
+	// instead of action, policies and audit.
 	isTree       bool
 	rules        []authz.Rule
-	hasLogAction bool // one of the rules logs
+	hasLogAction bool // at least one rule has action LOG
 }
 
 func (t *translation) compile() (*authz.PolicySet, error) {
@@ -78,7 +87,9 @@ func (t *translation) compile() (*authz.PolicySet, error) {
 	return authz.Compile(t.action, t.policies)
 }
 
-// names are those that a decision may have. The denial of a tree where Envoy can't go on has none.
+// policyNames returns the sorted, distinct policy names that a decision can
+// report. It omits the unnamed denials that a matcher tree produces when an
+// input is unavailable.
 func (t *translation) policyNames() []string {
 	var names []string
 	for i := range t.policies {
@@ -102,7 +113,9 @@ func translateRules(rules *rbacv3.RBAC, l filterLayer) (*translation, error) {
 	if t.audit, err = translateAudit(rules.GetAuditLoggingOptions()); err != nil {
 		return nil, wrapField("audit_logging_options", err)
 	}
-	names := slices.Sorted(maps.Keys(rules.GetPolicies())) // sorted, so that of several errors it is always the same
+	// Sort the names, so that the same error is reported each time if there are
+	// several.
+	names := slices.Sorted(maps.Keys(rules.GetPolicies()))
 	t.policies = make([]authz.Policy, len(names))
 	err = runInParallel(len(names), func(from, to int) error {
 		for i := from; i < to; i++ {
@@ -121,7 +134,9 @@ func translateRules(rules *rbacv3.RBAC, l filterLayer) (*translation, error) {
 	return t, nil
 }
 
-// inParts does n things on all processors, if there are many, and returns the first error in their order.
+// runInParallel calls do on subranges that together cover [0, n). If n is
+// large, it uses one goroutine per CPU. It returns the error of the lowest
+// subrange that failed.
 func runInParallel(n int, do func(from, to int) error) error {
 	const minParallel = 1_000
 	if n < minParallel {
@@ -171,7 +186,8 @@ func translatePolicy(p *rbacv3.Policy, l filterLayer) (authz.Policy, error) {
 	return authz.Policy{Permissions: permissions, Principals: principals}, err
 }
 
-// each compiles a list, and says in an error which element it is about.
+// translateList translates each element of list with compile. An error includes
+// field and the index of the failing element.
 func translateList[M any](
 	field string, list []M, l filterLayer, compile func(M, filterLayer) (authz.Clause, error),
 ) ([]authz.Clause, error) {
@@ -186,7 +202,8 @@ func translateList[M any](
 	return clauses, nil
 }
 
-// fieldError says where in a message an error is, with the path growing from the inside out.
+// A fieldError is an error with the path of the protobuf field that caused it.
+// The path is built from the innermost field outward by wrapField.
 type fieldError struct {
 	path string
 	err  error
@@ -195,18 +212,20 @@ type fieldError struct {
 func (e *fieldError) Error() string { return e.path + ": " + e.err.Error() }
 func (e *fieldError) Unwrap() error { return e.err }
 
-// at puts a field before the path of an error; nil stays nil.
+// wrapField prepends field to the field path of err. It returns nil if err is
+// nil.
 func wrapField(field string, err error) error {
 	if err == nil {
 		return nil
 	}
-	if inner, ok := err.(*fieldError); ok { //nolint:errorlint // a path wrapped in other words has ended
+	if inner, ok := err.(*fieldError); ok { //nolint:errorlint // a wrapped fieldError's path is final
 		return &fieldError{field + "." + inner.path, inner.err}
 	}
 	return &fieldError{field, err}
 }
 
-// errNotSupported is in every error about a field that is known but not implemented.
+// errNotSupported is wrapped by every error about a field that is known but not
+// implemented.
 var errNotSupported = errors.New("not supported")
 
 func unsupportedFieldError(field, hint string) error {

@@ -1,36 +1,54 @@
-// Package rbac compiles Envoy's RBAC configuration, which is what istiod makes of AuthorizationPolicy objects, into
-// programs of package authz.
+// Package rbac compiles Envoy's RBAC configuration, which istiod generates from
+// AuthorizationPolicy objects, into the policy sets of package authz.
 //
-// [Compile] takes envoy.config.rbac.v3.RBAC; [FromHTTP], [FromHTTPPerRoute] and [FromNetwork] take the filters around
-// it, with their shadow rules and the dynamic metadata keys that access logs and ext_authz read. In place of rules a filter may
-// have a matcher tree (xds.type.matcher.v3.Matcher with actions envoy.config.rbac.v3.Action): see below.
+// [Compile] accepts an envoy.config.rbac.v3.RBAC message. [FromHTTP],
+// [FromHTTPPerRoute] and [FromNetwork] accept the filter configurations that
+// contain it. Their results include the shadow rules and the dynamic metadata
+// keys that access logs and ext_authz read. Instead of rules, a filter may have
+// a matcher tree, which is an xds.type.matcher.v3.Matcher with
+// envoy.config.rbac.v3.Action actions; see below.
 //
-// Every field is either honoured, with Envoy's meaning, or refused with an error that names policy and field: a field
-// is never ignored, since a policy without it could be a looser one. On an error the caller must refuse the traffic. Refused are
+// Every field is either supported with the same meaning as in Envoy, or
+// rejected with an error that names the policy and the field. A field is never
+// ignored, because the policy could be more permissive without it. After an
+// error, the caller must fail closed. The following are rejected:
 //
-//   - CEL: condition, checked_condition, cel_config, and the attributes of matcher trees;
-//   - custom string matchers, and permission matcher extensions, of which there is one: upstream_ip_port;
-//   - principal extensions other than mtls_authenticated, and of that certificate names that are not URI or DNS;
-//   - enforcement_type CONTINUOUS, and audit loggers that are unknown and not optional;
-//   - of matcher trees keep_matching (Envoy's RBAC refuses it too), the inputs source port, network namespace and environment
-//     variable, the field of a filter state object, and the input matchers that count or hash;
-//   - fields newer than the protobufs compiled in.
+//   - CEL: condition, checked_condition, cel_config, and CEL attributes in
+//     matcher trees.
+//   - Custom string matchers, and permission matcher extensions, of which
+//     upstream_ip_port is the only one.
+//   - Principal extensions other than mtls_authenticated, and SAN types other
+//     than URI and DNS in that extension.
+//   - The enforcement_type CONTINUOUS, and audit loggers that are unknown and
+//     not optional.
+//   - In matcher trees: keep_matching (which Envoy's RBAC filter also rejects);
+//     the source port, network namespace and environment variable inputs;
+//     fields of a filter state object; and input matchers that count or hash.
+//   - Fields that are newer than the protobuf definitions in this build.
 //
-// Everything returned is immutable and safe for concurrent use.
+// All returned values are immutable and safe for concurrent use.
 //
 // # Matcher trees
 //
-// A tree becomes a list of rules of which the first that matches decides (authz.CompileOrdered), with the meaning that Envoy
-// 1.40 gives it:
+// A matcher tree is flattened into a list of rules in which the first match
+// decides (see [authz.CompileOrdered]). It has the same meaning as in Envoy
+// 1.40:
 //
-//   - A request that reaches no action is denied, in no policy's name. LOG lets pass.
-//   - A branch that ends without an action is no dead end: the next matcher of the list, the next shorter prefix, the next wider
-//     range or domain is tried, then on_no_match, then what comes after in the matcher above.
-//   - An attribute that is not there matches nothing, so not_matcher of it holds. The names of a certificate are another matter:
-//     without TLS there is no data, which ends the search with a denial.
-//   - Of equally long ranges the first counts, and an exclusive one only if no other contains the address before it. Domains are
-//     compared with the case of their letters; "*" is any name but the empty one.
-//   - SourceIPInput is the client by trusted forwarding headers, unlike the principal source_ip.
-//   - A header on several lines is their values joined with commas. Here an allow also needs each of them to match, and a deny
-//     needs only one, as everywhere (see package authz).
+//   - A request that reaches no action is denied without a policy name. The LOG
+//     action allows the request.
+//   - If a branch ends without an action, the search continues. It tries the
+//     next matcher in the list, the next shorter prefix, or the next wider
+//     range or domain. Then it tries on_no_match, and then it continues in the
+//     parent matcher.
+//   - An absent attribute matches nothing, so a not_matcher on it matches.
+//     Certificate names are an exception: without TLS their data is
+//     unavailable, which ends the search with a denial.
+//   - Among ranges of equal length, the first takes precedence. An exclusive
+//     range matches only if no earlier range contains the address. Domains are
+//     case-sensitive, and "*" matches any non-empty name.
+//   - SourceIPInput is the client address according to trusted forwarding
+//     headers, unlike the source_ip principal.
+//   - The value of a repeated header is its lines joined with commas. Here an
+//     allow also requires each line to match, and a deny requires only one, as
+//     for all policies (see package authz).
 package rbac

@@ -13,12 +13,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// unknownExtension is the error about an extension that is not one of those that a place may have.
+// unknownExtensionError returns the error for an extension whose type is not
+// supported at its position in the configuration.
 func unknownExtensionError(config *anypb.Any) error {
 	return fmt.Errorf("%w (extension %s)", errNotSupported, config.GetTypeUrl())
 }
 
-// unpack reads the configuration of an extension, with the checks of validate.
+// unpackExtension unmarshals the extension configuration config into m and
+// checks it with validateMessage.
 func unpackExtension(config *anypb.Any, m interface {
 	proto.Message
 	Validate() error
@@ -29,7 +31,8 @@ func unpackExtension(config *anypb.Any, m interface {
 	return validateMessage(m)
 }
 
-// custom translates a principal extension. There is one: envoy.rbac.principals.mtls_authenticated.
+// translateCustomPrincipal translates a principal extension. The only supported
+// extension is envoy.rbac.principals.mtls_authenticated.
 func translateCustomPrincipal(config *anypb.Any) (authz.Clause, error) {
 	var m mtlsv3.Config
 	if !config.MessageIs(&m) {
@@ -39,7 +42,9 @@ func translateCustomPrincipal(config *anypb.Any) (authz.Clause, error) {
 		return nil, err
 	}
 	switch san := m.GetSanMatcher(); {
-	case san != nil: // a name implies a certificate, so the other field adds nothing
+	case san != nil:
+		// A matching SAN implies a certificate, so
+		// any_validated_client_certificate adds nothing.
 		c, err := translateSANMatcher(san)
 		return c, wrapField("san_matcher", err)
 	case m.GetAnyValidatedClientCertificate():
@@ -48,7 +53,8 @@ func translateCustomPrincipal(config *anypb.Any) (authz.Clause, error) {
 	return nil, errors.New("neither san_matcher nor any_validated_client_certificate is set")
 }
 
-// subjectAltName translates a test of one kind of name. The kinds that a Request does not have are refused.
+// translateSANMatcher translates a matcher on one type of subject alternative
+// name. It rejects the types that [authz.Request] does not provide.
 func translateSANMatcher(m *tlsv3.SubjectAltNameMatcher) (authz.Clause, error) {
 	pattern, err := translateStringMatcher(m.GetMatcher())
 	if err != nil {
@@ -58,7 +64,8 @@ func translateSANMatcher(m *tlsv3.SubjectAltNameMatcher) (authz.Clause, error) {
 	case tlsv3.SubjectAltNameMatcher_URI:
 		return &authz.Certificate{Names: authz.URINames, Pattern: pattern}, nil
 	case tlsv3.SubjectAltNameMatcher_DNS:
-		// As in Envoy, an exact name is a host, and the certificate's own wildcards count.
+		// As in Envoy, an exact value is treated as a host name, so wildcards
+		// in the certificate's names apply.
 		if host, ok := m.GetMatcher().GetMatchPattern().(*matcherv3.StringMatcher_Exact); ok && host.Exact != "" {
 			return &authz.Certificate{Names: authz.DNSNames, Host: host.Exact}, nil
 		}

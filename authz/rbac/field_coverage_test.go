@@ -24,7 +24,8 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 )
 
-// extensions are the messages that fixtures hold inside an Any; what they are reached through does not say.
+// extensionMessages lists the message types that fixtures embed in an Any. They
+// cannot be discovered through the descriptors of the enclosing messages.
 var extensionMessages = []proto.Message{
 	&rbacv3.Action{}, &uritemplatev3.UriTemplateMatchConfig{}, &mtlsv3.Config{}, &streamv3.StdoutAuditLog{},
 	&xdsmatcherv3.IPMatcher{}, &xdsmatcherv3.ServerNameMatcher{}, &ipv3.Ip{}, &metadatav3.Metadata{},
@@ -35,7 +36,8 @@ var extensionMessages = []proto.Message{
 	&sslv3.UriSanInput{}, &sslv3.DnsSanInput{}, &sslv3.SubjectInput{},
 }
 
-// inert are the fields that change nothing, and why that lets nothing pass.
+// inertFields lists the fields that have no effect, each with the reason why
+// ignoring it cannot allow a request.
 var inertFields = map[string]string{
 	"envoy.config.core.v3.TypedExtensionConfig.name":                              "a label; the type says which extension it is",
 	"xds.core.v3.TypedExtensionConfig.name":                                       "a label; the type says which extension it is",
@@ -48,17 +50,20 @@ var inertFields = map[string]string{
 	"envoy.extensions.transport_sockets.tls.v3.SubjectAltNameMatcher.oid":         "of an OTHER_NAME, which is refused",
 }
 
-// sometimes are fields that make no difference in one fixture, and in another they do.
+// sometimesInertFields lists the fields that have no effect in some fixtures
+// but do in others.
 var sometimesInertFields = map[string]string{
 	"envoy.config.route.v3.HeaderMatcher.present_match": "a name alone asks for presence too",
 	"envoy.extensions.filters.http.rbac.v3.RBAC.rules":  "beside a matcher, which takes their place",
 	"envoy.config.rbac.v3.RBAC.policies":                "beside a matcher, which takes their place",
 }
 
-// TestEveryField walks the messages that make up RBAC and fails for any field that no fixture shows to be translated, none shows
-// to be refused, and that is not one of the few above. A field counts as translated when without it the fixture means something
-// else, and as refused when an error names it that is not the same without it. So a field of a new release of the API, or one that
-// is forgotten, makes the test fail, and so does one that is read and then not used.
+// TestEveryFieldIsTranslatedOrRejected walks all messages of the RBAC API. It
+// fails for any field that is not in inertFields and that no fixture shows to
+// be translated or rejected. A field counts as translated if clearing it
+// changes the translation of a fixture. It counts as rejected if an error names
+// it and clearing it changes that error. The test therefore catches fields from
+// new API releases, forgotten fields, and fields that are read but not used.
 func TestEveryFieldIsTranslatedOrRejected(t *testing.T) {
 	translated, rejected, enums := map[string]bool{}, map[string]bool{}, map[string]bool{}
 	for _, m := range fixtureMessages(t) {
@@ -102,7 +107,7 @@ func TestEveryFieldIsTranslatedOrRejected(t *testing.T) {
 			if field.IsMap() {
 				of = field.MapValue()
 			}
-			if of.Message() != nil && translated[name] { // what is below a refused field is refused with it
+			if of.Message() != nil && translated[name] { // fields inside a rejected one are covered
 				walk(of.Message())
 			}
 			if of.Enum() != nil {
@@ -115,7 +120,8 @@ func TestEveryFieldIsTranslatedOrRejected(t *testing.T) {
 			}
 		}
 	}
-	translated["envoy.extensions.filters.http.rbac.v3.RBACPerRoute.rbac"] = true // TestPerRoute
+	// Covered by TestFromHTTPPerRoute.
+	translated["envoy.extensions.filters.http.rbac.v3.RBACPerRoute.rbac"] = true
 	for _, m := range roots {
 		walk(m.ProtoReflect().Descriptor())
 	}
@@ -144,7 +150,8 @@ func fixtureMessages(t *testing.T) []proto.Message {
 	return all
 }
 
-// meaning is everything that a message comes to, before package authz compiles it into what can't be compared.
+// translationOf returns the complete translation of m in a comparable form,
+// before package authz compiles it into policy sets.
 func translationOf(m proto.Message) (any, error) {
 	f, err := compileMessage(m)
 	if err != nil {
@@ -166,18 +173,21 @@ func translationOf(m proto.Message) (any, error) {
 		return nil, err
 	}
 	shadow, err := f.translateSource("shadow_", s.shadowRules, s.shadowMatcher, l)
-	f.Notes = nil // where a tree takes the place of rules, the note is not what makes the difference
+	// The note about rules being replaced by a tree must not count as a
+	// difference.
+	f.Notes = nil
 	return []any{f, enforced, shadow}, err
 }
 
-// variant is a message without one of its fields.
+// A messageVariant is a copy of a message in which one field has been cleared.
 type messageVariant struct {
 	clearedField string
 	message      proto.Message
-	enumValues   []string // the values that the field had
+	enumValues   []string // enum values that the field had
 }
 
-// variants takes away every field that is set, one after the other, however deep it is.
+// clearEachField returns one variant of m for every field that is set in it, at
+// any depth.
 func clearEachField(m protoreflect.Message) []messageVariant {
 	if packed, ok := m.Interface().(*anypb.Any); ok {
 		inner, err := packed.UnmarshalNew()
@@ -195,7 +205,8 @@ func clearEachField(m protoreflect.Message) []messageVariant {
 		return all
 	}
 	var all []messageVariant
-	// with returns m with a part of a field changed.
+	// with returns a copy of m in which set has replaced a nested message with
+	// its variant v.
 	with := func(v messageVariant, set func(of protoreflect.Message, part protoreflect.Value)) messageVariant {
 		whole := proto.Clone(m.Interface())
 		set(whole.ProtoReflect(), protoreflect.ValueOfMessage(v.message.ProtoReflect()))

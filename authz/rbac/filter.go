@@ -12,63 +12,83 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// Namespaces and keys of the dynamic metadata that Envoy's RBAC filters write. Access logs, trace tags and the
-// condition of ext_authz read them.
+// These are the namespaces and keys of the dynamic metadata that Envoy's RBAC
+// filters write. Access logs, trace tags and the enabling condition of
+// ext_authz read this metadata.
 const (
 	HTTPNamespace    = "envoy.filters.http.rbac"
 	NetworkNamespace = "envoy.filters.network.rbac"
 
-	// An enforced LOG set writes whether a policy matched, as a boolean, under this key.
+	// LogNamespace and LogKey locate the boolean in which an enforced LOG set
+	// records whether a policy matched.
 	LogNamespace = "envoy.common"
 	LogKey       = "access_log_hint"
 )
 
-// Filter is an RBAC filter: what it enforces, what it only evaluates, and where it reports.
+// A Filter is a compiled RBAC filter. It holds the enforced rules, the shadow
+// rules, and the settings for reporting their decisions.
 type Filter struct {
-	// Enforced decides; nil enforces nothing.
+	// Enforced holds the policies that decide the request. If it is nil, the
+	// filter enforces nothing.
 	Enforced *authz.PolicySet
-	// Shadow is evaluated before Enforced and only reported; nil is not evaluated. Its result has to be written as
-	// dynamic metadata even so, because ext_authz is made conditional on it.
+	// Shadow holds policies that are evaluated before Enforced but not
+	// enforced. It may be nil. The caller must write its result to dynamic
+	// metadata, because ext_authz may be conditional on it.
 	Shadow *authz.PolicySet
 
-	// EnforcedKeys and ShadowKeys say under which metadata keys to write a decision. The network filter writes only
-	// the shadow one.
+	// EnforcedKeys and ShadowKeys are the metadata keys under which to write
+	// the respective decision. The network filter writes only the shadow
+	// decision.
 	EnforcedKeys, ShadowKeys Keys
-	// EnforcedPolicies and ShadowPolicies are the names that a decision may have, sorted, each once.
+	// EnforcedPolicies and ShadowPolicies list the policy names that the
+	// respective decision can report, sorted and without duplicates.
 	EnforcedPolicies, ShadowPolicies []string
 
-	// EnforcedAudit and ShadowAudit say which decisions to write down; nil: none.
+	// EnforcedAudit and ShadowAudit specify which decisions to write to the
+	// audit log. If one is nil, none of the respective decisions are logged.
 	EnforcedAudit, ShadowAudit *Audit
 
-	// StatPrefix is set on network filters, such as "tcp."; the other two prefixes stand before the counters of
-	// enforced and shadow rules.
+	// StatPrefix is the stat prefix of a network filter, such as "tcp.".
+	// RulesStatPrefix and ShadowRulesStatPrefix are the prefixes for the
+	// counters of the enforced and the shadow rules.
 	StatPrefix, RulesStatPrefix, ShadowRulesStatPrefix string
-	// PerRuleStats asks for counters per policy.
+	// PerRuleStats reports whether counters are to be kept for each policy.
 	PerRuleStats bool
-	// DelayDeny is how long a network filter holds a denied connection before closing it. 0 closes at once.
+	// DelayDeny is how long a network filter keeps a denied connection open
+	// before closing it. Zero closes it immediately.
 	DelayDeny time.Duration
 
-	// Notes are about what is configured and has no effect, each with its field. Nothing that could let a request pass is.
+	// Notes describes settings that are configured but have no effect, each
+	// with its field name. A setting whose omission could allow a request
+	// causes an error instead of a note.
 	Notes []string
 
-	// hints: a decision of Enforced tells whether to log the request.
+	// logHintAlways and logHintOnMatch specify whether every decision of
+	// Enforced, or only one that matched a policy, sets the access log hint.
+	// See LogHint.
 	logHintAlways, logHintOnMatch bool
 }
 
-// LogHint returns what an enforced decision says of the request's access log (LogNamespace, LogKey), and whether it says
-// anything: rules with action LOG always do, a matcher tree that has a LOG action somewhere does when any of its actions is
-// reached.
+// LogHint returns the access log hint for the enforced decision d, to be
+// written under [LogNamespace] and [LogKey]. The result ok reports whether the
+// hint should be written at all. Rules with action LOG always write it. A
+// matcher tree that contains a LOG action writes it whenever any of its actions
+// is reached.
 func (f *Filter) LogHint(d authz.Decision) (hint, ok bool) {
 	return d.Action == authz.Log && d.Policy != "", f.logHintAlways || f.logHintOnMatch && d.Policy != ""
 }
 
-// Keys are the two keys for one decision, with their prefix.
+// Keys holds the two dynamic metadata keys for one decision, including their
+// prefix.
 type Keys struct {
-	Policy string // holds the name of the policy that matched; not written when none did
-	Result string // holds Result of the decision
+	// Policy is the key for the name of the matching policy. It is not written
+	// if no policy matched.
+	Policy string
+	Result string // key for the value returned by [Result]
 }
 
-// Result is the string that Envoy writes for a verdict.
+// Result returns the string that Envoy writes to dynamic metadata for d,
+// "allowed" or "denied".
 func Result(d authz.Decision) string {
 	if d.Allowed {
 		return "allowed"
@@ -82,7 +102,9 @@ func (f *Filter) setStatPrefixes(rules, shadow string) {
 	f.ShadowKeys = Keys{shadow + "shadow_effective_policy_id", shadow + "shadow_engine_result"}
 }
 
-// FromHTTP compiles an HTTP filter. An error names the field; then the caller must refuse all requests of the chain.
+// FromHTTP compiles the configuration of an HTTP RBAC filter. An error names
+// the field. After an error, the caller must fail closed for all requests on
+// the filter chain.
 func FromHTTP(config *httpv3.RBAC) (*Filter, error) {
 	if config == nil {
 		return &Filter{}, nil
@@ -98,9 +120,11 @@ func FromHTTP(config *httpv3.RBAC) (*Filter, error) {
 	return f, nil
 }
 
-// FromHTTPPerRoute compiles what a route, virtual host or weighted cluster sets in place of the filter's own
-// configuration. It replaces both rule sets: one without an rbac enforces nothing on that route. The two prefixes
-// fall back to the filter's.
+// FromHTTPPerRoute compiles override, the configuration with which a route,
+// virtual host or weighted cluster replaces that of filter. It replaces both
+// the enforced and the shadow rules, so an override without an rbac field
+// enforces nothing on that route. The two stat prefixes default to those of
+// filter.
 func FromHTTPPerRoute(filter *Filter, override *httpv3.RBACPerRoute) (*Filter, error) {
 	if err := validateMessage(override); err != nil {
 		return nil, err
@@ -120,11 +144,15 @@ func FromHTTPPerRoute(filter *Filter, override *httpv3.RBACPerRoute) (*Filter, e
 	return f, nil
 }
 
-// FromNetwork compiles a network filter. Decide on a Request with HTTP false. An error names the field; then the
-// caller must refuse all connections of the chain.
+// FromNetwork compiles the configuration of a network RBAC filter. Evaluate the
+// result with an [authz.Request] whose HTTP field is false. An error names the
+// field. After an error, the caller must fail closed for all connections on the
+// filter chain.
 //
-// Envoy decides at the client's first byte. The rules do not depend on it, and the caller should decide before it
-// dials the backend, so that a server that speaks first is not heard by a client that may not talk to it.
+// Envoy makes the decision when the client's first byte arrives, but the rules
+// do not depend on that byte. The caller should decide before it dials the
+// backend, so that a denied client receives nothing from a server-first
+// protocol.
 func FromNetwork(config *networkv3.RBAC) (*Filter, error) {
 	if config == nil {
 		return &Filter{}, nil
@@ -149,7 +177,8 @@ func FromNetwork(config *networkv3.RBAC) (*Filter, error) {
 	return f, nil
 }
 
-// sources are what the sets of a filter are made of.
+// ruleSources holds the fields of an RBAC filter configuration from which its
+// policy sets are compiled.
 type ruleSources struct {
 	rules, shadowRules     *rbacv3.RBAC
 	matcher, shadowMatcher *xdsmatcherv3.Matcher
@@ -163,7 +192,8 @@ func networkRuleSources(c *networkv3.RBAC) ruleSources {
 	return ruleSources{c.GetRules(), c.GetShadowRules(), c.GetMatcher(), c.GetShadowMatcher()}
 }
 
-// compile fills in the rule sets.
+// compileSets compiles s and stores the enforced and shadow policy sets, with
+// their related settings, in f.
 func (f *Filter) compileSets(s ruleSources, l filterLayer) error {
 	enforced, err := f.translateSource("", s.rules, s.matcher, l)
 	if err != nil {
@@ -189,8 +219,9 @@ func (f *Filter) compileSets(s ruleSources, l filterLayer) error {
 	return nil
 }
 
-// translate returns what the filter's rules or its tree say, nil when there are none. As in Envoy, a tree takes the place of
-// rules.
+// translateSource translates either rules or tree, and returns nil if both are
+// nil. As in Envoy, a matcher tree takes precedence over rules. The prefix is
+// prepended to the field names in errors and notes.
 func (f *Filter) translateSource(
 	prefix string, rules *rbacv3.RBAC, tree *xdsmatcherv3.Matcher, l filterLayer,
 ) (*translation, error) {

@@ -26,7 +26,8 @@ func parseJSON[M proto.Message](t testing.TB, m M, json string) M {
 	return m
 }
 
-// istiod sends the prefix even where there are no shadow rules.
+// TestFromHTTP verifies a typical filter from istiod, which sends the shadow
+// stat prefix even if there are no shadow rules.
 func TestFromHTTP(t *testing.T) {
 	f, err := FromHTTP(parseJSON(t, &httpv3.RBAC{}, `{
 		"rules": {"policies": {"ns[default]-policy[allow-get]-rule[0]": {
@@ -52,7 +53,8 @@ func TestFromHTTP(t *testing.T) {
 	}
 }
 
-// A CUSTOM policy is a shadow set whose result ext_authz waits for.
+// TestShadowRules verifies the filter for a CUSTOM policy, which is a shadow
+// set whose result enables ext_authz.
 func TestShadowRules(t *testing.T) {
 	f, err := FromHTTP(parseJSON(t, &httpv3.RBAC{}, `{
 		"shadow_rules": {"action": "DENY", "policies": {"istio-ext-authz-opa-ns[a]-policy[b]-rule[1]": {
@@ -161,12 +163,16 @@ func TestNetworkFilterRejectsUnsupportedConfig(t *testing.T) {
 
 func errorIfNoFilter(f *Filter, err error) error {
 	if f != nil {
-		return nil // an error must not come with a filter that could be used by mistake
+		// An error must not be accompanied by a filter that could be used by
+		// mistake.
+		return nil
 	}
 	return err
 }
 
-// A field of a newer API may be a condition. It is found however deep it is, also inside extensions.
+// TestUnknownFieldsAreRejected verifies that an unknown field is rejected at
+// any depth, including inside extensions, because a field from a newer API may
+// be a condition.
 func TestUnknownFieldsAreRejected(t *testing.T) {
 	rules := parseJSON(t, &rbacv3.RBAC{},
 		`{"policies": {"p": {"permissions": [{"any": true}], "principals": [{"and_ids": {"ids": [
@@ -192,7 +198,8 @@ func TestUnknownFieldsAreRejected(t *testing.T) {
 	}
 }
 
-// One bad policy among thousands, which are compiled on all processors, is no less of a mistake.
+// TestParallelCompileReportsInvalidPolicy verifies that one invalid policy
+// causes an error even among thousands, which are compiled in parallel.
 func TestParallelCompileReportsInvalidPolicy(t *testing.T) {
 	rules := &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: map[string]*rbacv3.Policy{}}
 	any := []*rbacv3.Principal{{Identifier: &rbacv3.Principal_Any{Any: true}}}
@@ -227,7 +234,8 @@ func TestAbsentRules(t *testing.T) {
 	}
 }
 
-// A denied connection is held for any time that is one, or not at all.
+// TestDelayDenyValidation verifies that delay_deny accepts zero and any valid
+// positive duration, and nothing else.
 func TestDelayDenyValidation(t *testing.T) {
 	for delay, ok := range map[*durationpb.Duration]bool{
 		{}: true, {Nanos: 1}: true, {Nanos: -1}: false, {Seconds: 1, Nanos: -1}: false,
@@ -238,7 +246,9 @@ func TestDelayDenyValidation(t *testing.T) {
 	}
 }
 
-// The names of a tree's actions are sorted, each once. The denial of a client without a certificate has none.
+// TestMatcherTreePolicyNames verifies that the action names of a matcher tree
+// are sorted and unique, and exclude the unnamed denial for a client without a
+// certificate.
 func TestMatcherTreePolicyNames(t *testing.T) {
 	named := func(name string) string {
 		return `{action: {name: a, typed_config: {"@type": envoy.config.rbac.v3.Action, name: ` + name + `}}}`
@@ -254,7 +264,8 @@ func TestMatcherTreePolicyNames(t *testing.T) {
 	}
 }
 
-// What is found only when the rules are compiled to decide with is an error too, in shadow rules as well.
+// TestPolicySetCompileErrorsAreReturned verifies that errors that only package
+// authz detects are also returned, for both enforced and shadow rules.
 func TestPolicySetCompileErrorsAreReturned(t *testing.T) {
 	nameless := allowIfYAML(`"@type": envoy.type.matcher.v3.HttpRequestHeaderMatchInput`, `value_match: {exact: a}`)
 	for _, field := range []string{"matcher", "shadow_matcher"} {

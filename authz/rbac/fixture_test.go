@@ -19,20 +19,24 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/internal/fixture"
 )
 
-// TestFixtures runs testdata/*.txt. A fixture is prose, with blocks that begin at the first column and go on indented:
+// TestFixtures runs the fixtures in testdata/*.txt. A fixture is prose with
+// embedded blocks. A block starts in the first column and continues on indented
+// lines:
 //
-//	rules:             YAML of envoy.config.rbac.v3.RBAC, for the requests that follow
-//	http filter:       YAML of the HTTP filter, likewise
-//	network filter:    YAML of the network filter, likewise
-//	request: title     YAML of requestYAML
-//	=> …               what came out: the error or the notes of the configuration; verdict, details and explanation of the request
+//	rules:           YAML of envoy.config.rbac.v3.RBAC, used for the following requests
+//	http filter:     YAML of the HTTP filter, used for the following requests
+//	network filter:  YAML of the network filter, used for the following requests
+//	request: title   YAML of requestYAML
+//	=> ...           expected output for the preceding block
 //
-// The "=>" blocks are written by go test -update; read the diff before committing it.
+// The output for a configuration is its error or its notes. The output for a
+// request is the decision, its details and the explanation. Running go test
+// -update rewrites the "=>" blocks; review the diff before you commit it.
 func TestFixtures(t *testing.T) {
 	fixture.Run(t, "testdata/*.txt", runFixture)
 }
 
-// runFixture returns the fixture with its "=>" blocks as they come out now.
+// runFixture returns the fixture text with regenerated "=>" blocks.
 func runFixture(t *testing.T, text string) string {
 	t.Helper()
 	var out strings.Builder
@@ -57,14 +61,15 @@ func runFixture(t *testing.T, text string) string {
 	return out.String()
 }
 
-// block is a line of a fixture, with the indented lines that follow it. Blocks of prose have no body.
+// A fixtureBlock is a line of a fixture together with the indented lines that
+// follow it. A line of prose has no body.
 type fixtureBlock struct{ heading, body string }
 
 func (b fixtureBlock) isConfig() bool {
 	return b.heading == "rules:\n" || b.heading == "http filter:\n" || b.heading == "network filter:\n"
 }
 
-// blocks splits a fixture, and leaves its "=>" blocks out.
+// splitBlocks splits a fixture into blocks, omitting the "=>" blocks.
 func splitBlocks(text string) []fixtureBlock {
 	var all []fixtureBlock
 	lines := strings.SplitAfter(text, "\n")
@@ -82,10 +87,11 @@ func splitBlocks(text string) []fixtureBlock {
 	return all
 }
 
-// anyType finds the type of an Any without the part before its slash, which fixtures leave out.
+// shortTypeURLRegexp matches the type of an Any as fixtures write it, without
+// the "type.googleapis.com/" prefix.
 var shortTypeURLRegexp = regexp.MustCompile(`"@type": (envoy|xds|google)\.`)
 
-// parseBlock returns the message of a block.
+// parseBlock returns the protobuf message in the configuration block b.
 func parseBlock(t testing.TB, b fixtureBlock) proto.Message {
 	t.Helper()
 	json, err := yaml.YAMLToJSON([]byte(shortTypeURLRegexp.ReplaceAllString(b.body,
@@ -105,7 +111,7 @@ func parseBlock(t testing.TB, b fixtureBlock) proto.Message {
 	if err := protojson.Unmarshal(json, m); err != nil {
 		t.Fatalf("%v in\n%s", err, b.body)
 	}
-	if n, ok := m.(*networkv3.RBAC); ok && n.StatPrefix == "" { // it is required
+	if n, ok := m.(*networkv3.RBAC); ok && n.StatPrefix == "" { // stat_prefix is required
 		n.StatPrefix = "tcp."
 	}
 	return m
@@ -132,7 +138,8 @@ func compileMessage(m proto.Message) (*Filter, error) {
 	return &Filter{Enforced: set, EnforcedAudit: a}, err
 }
 
-// about says what a filter has besides rules.
+// formatFilterSettings returns the "=>" lines that describe the notes, audit
+// options and stat settings of f.
 func formatFilterSettings(f *Filter) string {
 	var b strings.Builder
 	for _, note := range f.Notes {
@@ -154,7 +161,8 @@ func formatFilterSettings(f *Filter) string {
 	return b.String()
 }
 
-// filterOutcome is what comes of a request, and which of it goes elsewhere.
+// formatFilterOutcome describes the shadow and enforced decisions of f for r,
+// and whether they produce an audit record or an access log hint.
 func formatFilterOutcome(t *testing.T, f *Filter, r *authz.Request) string {
 	t.Helper()
 	var b strings.Builder
@@ -178,7 +186,8 @@ func formatFilterOutcome(t *testing.T, f *Filter, r *authz.Request) string {
 	return b.String()
 }
 
-// spaces undoes the no-break spaces that protobuf's error messages sometimes hold.
+// normalizeSpaces replaces the no-break spaces that protobuf error messages
+// sometimes contain with ordinary spaces.
 func normalizeSpaces(s string) string { return strings.ReplaceAll(s, "\u00a0", " ") }
 
 func formatDecision(t *testing.T, set *authz.PolicySet, r *authz.Request) string {
@@ -202,7 +211,8 @@ func indentLines(s, by string) string {
 	return b.String()
 }
 
-// requestYAML is a request in a fixture. It is HTTP unless it is empty of HTTP attributes.
+// requestYAML is the YAML form of a request in a fixture. It describes an HTTP
+// request unless it has no HTTP attributes.
 type requestYAML struct {
 	Method, Scheme, Authority, Path string
 	Headers                         []string // "name: value", in order

@@ -15,8 +15,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// FuzzCompile mutates rules and filters, in the wire format, and a request. Whatever compiles gives one verdict in both ways of
-// asking, and a denial says which policy it was.
+// FuzzCompile mutates a request and the wire format of rules and filters. For
+// every configuration that compiles, it verifies that Decide and Explain agree,
+// and that exactly the denials have well-formed details.
 func FuzzCompile(f *testing.F) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil {
@@ -72,7 +73,8 @@ func FuzzCompile(f *testing.F) {
 	})
 }
 
-// kinds are the messages that FuzzCompile makes.
+// fuzzMessageKinds maps each message type that FuzzCompile generates to the
+// value of its kind argument.
 var fuzzMessageKinds = map[protoreflect.FullName]uint8{
 	"envoy.config.rbac.v3.RBAC": 0, "envoy.extensions.filters.http.rbac.v3.RBAC": 1,
 	"envoy.extensions.filters.network.rbac.v3.RBAC": 2,

@@ -47,7 +47,9 @@ func translateStringMatcher(m *matcherv3.StringMatcher) (authz.Pattern, error) {
 	return pattern, nil
 }
 
-// treeString translates the StringMatcher of matcher trees, which is another message with the same fields.
+// translateXDSStringMatcher translates the StringMatcher that matcher trees
+// use. It is a different message from Envoy's StringMatcher but has the same
+// fields.
 func translateXDSStringMatcher(m *xdsmatcherv3.StringMatcher) (authz.Pattern, error) {
 	same := &matcherv3.StringMatcher{IgnoreCase: m.GetIgnoreCase()}
 	switch match := m.GetMatchPattern().(type) {
@@ -69,7 +71,8 @@ func translateXDSStringMatcher(m *xdsmatcherv3.StringMatcher) (authz.Pattern, er
 	return translateStringMatcher(same)
 }
 
-// regex compiles an expression. The engine_type of the message selects RE2, the only engine that there is.
+// translateRegex compiles the expression in m. It ignores engine_type, because
+// RE2 is the only engine.
 func translateRegex(m *matcherv3.RegexMatcher) (authz.Pattern, error) {
 	return authz.Regex(m.GetRegex())
 }
@@ -81,7 +84,7 @@ func translateHeaderMatcher(m *routev3.HeaderMatcher) (authz.Clause, error) {
 		MissingIsEmpty: m.GetTreatMissingHeaderAsEmpty(),
 	}
 	switch match := m.GetHeaderMatchSpecifier().(type) {
-	case nil: // a name alone asks for presence
+	case nil: // a name without a matcher tests presence
 		h.Test, h.Present = authz.HeaderPresent, true
 	case *routev3.HeaderMatcher_PresentMatch:
 		h.Test, h.Present = authz.HeaderPresent, match.PresentMatch
@@ -89,7 +92,9 @@ func translateHeaderMatcher(m *routev3.HeaderMatcher) (authz.Clause, error) {
 		h.Test, h.From, h.To = authz.HeaderInRange, match.RangeMatch.GetStart(), match.RangeMatch.GetEnd()
 	case *routev3.HeaderMatcher_ExactMatch:
 		h.Pattern = authz.Exact(match.ExactMatch)
-		if match.ExactMatch == "" { // in this deprecated field, unlike in string_match, "" matches any value
+		// In this deprecated field, unlike in string_match, "" matches any
+		// value.
+		if match.ExactMatch == "" {
 			h.Pattern = authz.Prefix("")
 		}
 	case *routev3.HeaderMatcher_PrefixMatch:
@@ -126,8 +131,9 @@ func translateIPRange(of authz.Address, r *corev3.CidrRange) (authz.Clause, erro
 	return &authz.IP{Of: of, Range: prefix}, err
 }
 
-// cidr reads a range as Envoy does: a prefix length that is not there is 0, which holds every address of the family,
-// and one longer than the address is cut to it.
+// parseCIDR parses an address range as Envoy does. A missing prefix length is
+// 0, which matches every address of the family. A prefix length that exceeds
+// the size of the address is reduced to that size.
 func parseCIDR(address string, length *wrapperspb.UInt32Value) (netip.Prefix, error) {
 	addr, err := netip.ParseAddr(address)
 	if err != nil {

@@ -12,7 +12,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// A mistake in a matcher of a header is an error that names the field, and never a matcher that says something else.
+// TestInvalidHeaderMatchersAreRejected verifies that an invalid header matcher
+// causes an error that names the field, instead of becoming a matcher with a
+// different meaning.
 func TestInvalidHeaderMatchersAreRejected(t *testing.T) {
 	for matcher, want := range map[string]string{
 		`"safe_regex_match": {"regex": "("}`:             "header.safe_regex_match: error parsing regexp",
@@ -28,7 +30,8 @@ func TestInvalidHeaderMatchersAreRejected(t *testing.T) {
 	}
 }
 
-// A range of ports is half open, not empty, and within 0 to 65535.
+// TestPortRangeValidation verifies that a port range is half-open, must not be
+// empty, and must cover only ports from 0 to 65535.
 func TestPortRangeValidation(t *testing.T) {
 	for r, ok := range map[[2]int32]bool{
 		{0, 65536}: true, {80, 81}: true, {-1, 80}: false, {80, 65537}: false, {80, 80}: false, {81, 80}: false,
@@ -41,7 +44,9 @@ func TestPortRangeValidation(t *testing.T) {
 	}
 }
 
-// The API's constraints forbid these. The translation does not rely on that, since each would be read as an ALLOW of everything.
+// TestTranslationWithoutValidation verifies that the translation rejects these
+// inputs without relying on the API's validation constraints, because each
+// would otherwise allow all requests.
 func TestTranslationWithoutValidation(t *testing.T) {
 	for rules, want := range map[string]string{
 		`{"action": 77}`: "action: unknown value 77",
@@ -53,7 +58,9 @@ func TestTranslationWithoutValidation(t *testing.T) {
 	}
 }
 
-// The filter state with the tunnel's client becomes a test of the address itself. Its double negation, which istiod writes for a DENY, is undone.
+// TestTunnelPeerAddressTranslation verifies that a filter state matcher on the
+// tunnel's client becomes a test of the direct remote address, and that the
+// double negation that istiod generates for a DENY is removed.
 func TestTunnelPeerAddressTranslation(t *testing.T) {
 	state := func(key string, invert bool) string {
 		return fmt.Sprintf(

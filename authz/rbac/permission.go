@@ -51,7 +51,8 @@ func translatePermission(p *rbacv3.Permission, l filterLayer) (authz.Clause, err
 		c, err := translateSourcedMetadata(rule.SourcedMetadata)
 		return c, wrapField("sourced_metadata", err)
 	case *rbacv3.Permission_Matcher:
-		// There is one such extension, upstream_ip_port, which asks for an endpoint before one is chosen.
+		// The only such extension is upstream_ip_port, which needs the upstream
+		// endpoint before one has been chosen.
 		return nil, unsupportedFieldError("matcher", "extension "+rule.Matcher.GetTypedConfig().GetTypeUrl())
 	}
 	return nil, errors.New("rule: missing or unsupported type")
@@ -64,7 +65,8 @@ func translateAny(set bool) (authz.Clause, error) {
 	return authz.Always{}, nil
 }
 
-// in compiles a rule about HTTP headers, which a network filter must not have: Envoy refuses it too.
+// translateHTTPOnly translates m, a matcher on HTTP headers, with compile. Like
+// Envoy, it rejects the matcher in a network filter.
 func translateHTTPOnly[M any](
 	field string, l filterLayer, m M, compile func(M) (authz.Clause, error),
 ) (authz.Clause, error) {
@@ -75,7 +77,8 @@ func translateHTTPOnly[M any](
 	return c, wrapField(field, err)
 }
 
-// portRange reads a half-open range with Envoy's bounds.
+// translatePortRange translates a half-open port range and enforces the same
+// bounds as Envoy.
 func translatePortRange(r *typev3.Int32Range) (authz.Clause, error) {
 	from, to := r.GetStart(), r.GetEnd()
 	if from < 0 || to > 65536 || from >= to {

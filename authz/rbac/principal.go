@@ -20,7 +20,9 @@ func translatePrincipal(p *rbacv3.Principal, l filterLayer) (authz.Clause, error
 	case *rbacv3.Principal_NotId:
 		inner, err := translatePrincipal(id.NotId, l)
 		if outside, ok := inner.(*authz.Not); ok && err == nil && isTunnelPeerMatcher(id.NotId) {
-			return outside.Clause, nil // "not outside these ranges" is how istiod writes "in these ranges" for a DENY
+			// In a DENY, istiod expresses "in these ranges" as "not outside
+			// these ranges".
+			return outside.Clause, nil
 		}
 		return &authz.Not{Clause: inner}, wrapField("not_id", err)
 	case *rbacv3.Principal_Any:
@@ -88,8 +90,10 @@ func translateFilterState(m *matcherv3.FilterStateMatcher) (authz.Clause, error)
 	return nil, errors.New("matcher: missing or unsupported type")
 }
 
-// directRemoteIP is a test of the tunnel's client, as a test of the address itself: so it has an index, and reasons name it. Both
-// fail closed without an address: as an address that is not known matches every DENY and no ALLOW.
+// toDirectRemoteIPClause converts c, a filter state test on the tunnel's client
+// address, into an equivalent test of [authz.DirectRemoteIP]. That form can be
+// indexed, and explanations name the address. Both forms fail closed without an
+// address, because an unknown address matches every DENY and no ALLOW.
 func toDirectRemoteIPClause(c *authz.FilterStateIP) authz.Clause {
 	var in authz.Or
 	for _, r := range c.Ranges {
@@ -101,7 +105,8 @@ func toDirectRemoteIPClause(c *authz.FilterStateIP) authz.Clause {
 	return in
 }
 
-// peerAddress tells whether p asks for the tunnel's client.
+// isTunnelPeerMatcher reports whether p matches the address of the tunnel's
+// client in filter state.
 func isTunnelPeerMatcher(p *rbacv3.Principal) bool {
 	return p.GetFilterState().GetKey() == authz.PeerDirectRemoteIP && p.GetFilterState().GetAddressMatch() != nil
 }

@@ -13,21 +13,28 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// maxDepth bounds how deep matchers may be nested: the depth of messages that Envoy's protobuf parser takes.
+// maxMatcherDepth limits the nesting depth of matchers. It equals the message
+// depth that Envoy's protobuf parser accepts.
 const maxMatcherDepth = 100
 
-// tree flattens a matcher tree into rules that are tried in order, one for each action: the conditions on the way to the
-// action, all of which have to hold.
+// A treeFlattener flattens a matcher tree into an ordered list of rules, one
+// for each action. Each rule requires all conditions on the path from the root
+// to its action.
 //
-// That says the same as the tree because of how Envoy (1.40) walks it: where a branch ends without an action the search goes
-// on with the next candidate (of a list the next matcher, of a prefix map the next shorter prefix, of ranges and domains
-// the next wider one), then with on_no_match, then after the matcher that this one is nested in. So an action is reached
-// exactly if the conditions above it hold and no action before it, in depth-first order, is reached. A request that reaches
-// none is denied.
+// The list is equivalent to the tree because of how Envoy 1.40 traverses it. If
+// a branch ends without an action, the search continues with the next
+// candidate: the next matcher of a list, the next shorter prefix of a prefix
+// map, or the next wider range or domain. Then it tries on_no_match, and then
+// it continues in the parent matcher. An action is therefore reached exactly if
+// the conditions above it match and no earlier action, in depth-first order, is
+// reached. A request that reaches no action is denied.
 //
-// And it keeps the two readings of an uncertain attribute (see package authz), because a rule that allows or logs has to match
-// certainly and one that denies only possibly, wherever they stand: if a request is let pass, then it is by every way of reading
-// it. Take one such way. The rule that let it pass also matches so, and no denial before it does, since none did even possibly.
+// Flattening also preserves the handling of ambiguous attributes (see package
+// authz). At any position, a rule that allows or logs must match certainly, and
+// a rule that denies only needs to match possibly. So if a request is allowed,
+// it is allowed under every interpretation. Under any one interpretation, the
+// allowing rule still matches, and no earlier denying rule does, because none
+// matched even possibly.
 type treeFlattener struct {
 	layer filterLayer
 	out   *translation
@@ -41,13 +48,14 @@ func translateTree(m *matcherv3.Matcher, l filterLayer) (*translation, error) {
 	return t.out, nil
 }
 
-// matcher appends the rules of a matcher. path is what holds when the search comes to it.
+// addMatcher appends the rules for m. The argument path lists the conditions
+// under which the search reaches m.
 func (t *treeFlattener) addMatcher(m *matcherv3.Matcher, path []authz.Clause, depth int) error {
 	if depth > maxMatcherDepth {
 		return fmt.Errorf("matchers are nested more than %d levels deep", maxMatcherDepth)
 	}
 	switch kind := m.GetMatcherType().(type) {
-	case nil: // on_no_match always
+	case nil: // on_no_match always applies
 	case *matcherv3.Matcher_MatcherList_:
 		if err := t.addMatcherList(kind.MatcherList, path, depth); err != nil {
 			return wrapField("matcher_list", err)
@@ -65,7 +73,8 @@ func (t *treeFlattener) addMatcher(m *matcherv3.Matcher, path []authz.Clause, de
 	return wrapField("on_no_match", t.addOnMatch(m.GetOnNoMatch(), path, depth))
 }
 
-// list appends the rules of matchers that are tried in order.
+// addMatcherList appends the rules for a list of matchers that are evaluated in
+// order.
 func (t *treeFlattener) addMatcherList(m *matcherv3.Matcher_MatcherList, path []authz.Clause, depth int) error {
 	for i, fm := range m.GetMatchers() {
 		p, err := t.translatePredicate(fm.GetPredicate())
@@ -80,20 +89,24 @@ func (t *treeFlattener) addMatcherList(m *matcherv3.Matcher_MatcherList, path []
 	return nil
 }
 
-// lookup appends the rules of a map from values of an input.
+// addMatcherTree appends the rules for a matcher that looks up the value of an
+// input in a map.
 func (t *treeFlattener) addMatcherTree(m *matcherv3.Matcher_MatcherTree, path []authz.Clause, depth int) error {
 	in, err := t.translateInput(m.GetInput())
 	if err != nil {
 		return wrapField("input", err)
 	}
-	if in.matchPattern == nil { // Envoy takes it, and then finds nothing in the map, ever
+	// Envoy accepts a non-string input here, but then never finds an entry in
+	// the map.
+	if in.matchPattern == nil {
 		return wrapField("input", fmt.Errorf("%w in a match map (the input is not a string)", errNotSupported))
 	}
 	t.addUnavailableDenial(path, in.unavailable)
 	switch kind := m.GetTreeType().(type) {
 	case *matcherv3.Matcher_MatcherTree_ExactMatchMap:
-		// At most one of them matches, in whatever order; unless a header has several values, and then a denial comes first
-		// or an allow is not certain.
+		// At most one entry matches, so the order is irrelevant. If a header
+		// has several values, either a denial matches first or an allow does
+		// not match certainly.
 		for _, key := range slices.Sorted(maps.Keys(kind.ExactMatchMap.GetMap())) {
 			if err := t.addOnMatch(kind.ExactMatchMap.GetMap()[key], extendPath(path, in.matchExact(key)),
 				depth); err != nil {
@@ -102,7 +115,8 @@ func (t *treeFlattener) addMatcherTree(m *matcherv3.Matcher_MatcherTree, path []
 		}
 		return nil
 	case *matcherv3.Matcher_MatcherTree_PrefixMatchMap:
-		// A prefix comes after those that begin with it.
+		// Use reverse order, so that longer prefixes precede the shorter
+		// prefixes that they start with.
 		for _, key := range slices.Backward(slices.Sorted(maps.Keys(kind.PrefixMatchMap.GetMap()))) {
 			if err := t.addOnMatch(kind.PrefixMatchMap.GetMap()[key],
 				extendPath(path, in.matchPattern(authz.Prefix(key))), depth); err != nil {
@@ -116,7 +130,8 @@ func (t *treeFlattener) addMatcherTree(m *matcherv3.Matcher_MatcherTree, path []
 	return errors.New("tree_type: missing or unsupported type")
 }
 
-// onMatch appends the rules of a branch.
+// addOnMatch appends the rules for a branch, which is a nested matcher or an
+// action.
 func (t *treeFlattener) addOnMatch(m *matcherv3.Matcher_OnMatch, path []authz.Clause, depth int) error {
 	if m.GetKeepMatching() {
 		return unsupportedFieldError("keep_matching", "Envoy's RBAC filter does not support it either")
@@ -130,7 +145,8 @@ func (t *treeFlattener) addOnMatch(m *matcherv3.Matcher_OnMatch, path []authz.Cl
 	return errors.New("on_match: missing or unsupported type")
 }
 
-// action appends the rule of an action.
+// addAction appends the rule for the action in ext, which applies under the
+// conditions in path.
 func (t *treeFlattener) addAction(ext *corev3.TypedExtensionConfig, path []authz.Clause) error {
 	var config rbacv3.Action
 	if !ext.GetTypedConfig().MessageIs(&config) {
@@ -148,7 +164,9 @@ func (t *treeFlattener) addAction(ext *corev3.TypedExtensionConfig, path []authz
 	return nil
 }
 
-// giveUp appends a denial in no policy's name for where Envoy can't evaluate a condition and ends the search.
+// addUnavailableDenial appends an unnamed DENY rule for the requests that match
+// path and unavailable. For those requests, Envoy cannot evaluate a condition
+// and ends the search. It does nothing if unavailable is nil.
 func (t *treeFlattener) addUnavailableDenial(path []authz.Clause, unavailable authz.Clause) {
 	if unavailable != nil {
 		t.addRule(authz.Deny, "", extendPath(path, unavailable))
@@ -161,7 +179,8 @@ func (t *treeFlattener) addRule(action authz.Action, name string, path []authz.C
 	}})
 }
 
-// with is a path with more conditions. Paths share nothing, since each branch goes on from its own.
+// extendPath returns a new slice with the conditions in path followed by more.
+// It copies path, because each branch extends it differently.
 func extendPath(path []authz.Clause, more ...authz.Clause) []authz.Clause {
 	return slices.Concat(path, more)
 }

@@ -13,7 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// custom appends the rules of the two custom matchers that Envoy has for HTTP: ranges of addresses, and domains.
+// addCustomMatcher appends the rules for a custom matcher. Envoy provides two
+// for HTTP: one for IP address ranges and one for domains.
 func (t *treeFlattener) addCustomMatcher(config *anypb.Any, in *matcherInput, path []authz.Clause, depth int) error {
 	var ranges matcherv3.IPMatcher
 	var domains matcherv3.ServerNameMatcher
@@ -32,15 +33,17 @@ func (t *treeFlattener) addCustomMatcher(config *anypb.Any, in *matcherInput, pa
 	return unknownExtensionError(config)
 }
 
-// addressRange is one range of an IPMatcher, and the branch that it leads to.
+// An addressRange is one range of an IPMatcher, together with the index of the
+// range matcher that contains it.
 type addressRange struct {
 	prefix      netip.Prefix
-	prefixLen   uint32 // as written, which may be longer than the address has bits
+	prefixLen   uint32 // as configured; may exceed the address size
 	branchIndex int
 }
 
-// ranges appends the rules of an IPMatcher: the longest range first, of equally long ones the first. One that is exclusive
-// counts only if it is the first that the address lies in.
+// addIPMatcher appends the rules for an IPMatcher. Longer prefixes take
+// precedence, and prefixes of equal length keep their order. An exclusive range
+// matches only if it is the first that contains the address.
 func (t *treeFlattener) addIPMatcher(m *matcherv3.IPMatcher, in *matcherInput, path []authz.Clause, depth int) error {
 	var all []addressRange
 	for i, rm := range m.GetRangeMatchers() {
@@ -77,8 +80,10 @@ func overlappingRanges(all []addressRange, target netip.Prefix) []netip.Prefix {
 	return some
 }
 
-// domains appends the rules of a ServerNameMatcher: exact names, then the longest *.suffix, then "*", which is any name but the
-// empty one. Letters are compared with their case, as Envoy 1.40 does.
+// addServerNameMatcher appends the rules for a ServerNameMatcher. Exact names
+// take precedence, followed by *.suffix wildcards from longest to shortest, and
+// then "*", which matches any non-empty name. As in Envoy 1.40, the comparison
+// is case-sensitive.
 func (t *treeFlattener) addServerNameMatcher(
 	m *matcherv3.ServerNameMatcher, in *matcherInput, path []authz.Clause, depth int,
 ) error {

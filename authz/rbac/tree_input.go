@@ -16,22 +16,30 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// input is an attribute that a matcher tree asks for.
+// A matcherInput is a request attribute that a matcher tree tests. Its
+// functions build clauses on that attribute.
 type matcherInput struct {
-	// text makes the condition that the attribute is there and its text matches. Nil: it is not text.
+	// matchPattern returns a clause that matches if the attribute is present
+	// and matches the pattern. It is nil if the attribute is not a string.
 	matchPattern func(authz.Pattern) authz.Clause
-	// is makes the condition that it is there and has this text.
+	// matchExact returns a clause that matches if the attribute is present and
+	// equals the string.
 	matchExact func(string) authz.Clause
-	// within makes the condition that it is there and is an IP address in one of the ranges.
+	// matchRanges returns a clause that matches if the attribute is present and
+	// is an IP address in one of the ranges.
 	matchRanges func(...netip.Prefix) authz.Clause
-	// metadata makes the condition of a metadata matcher; nil for all inputs but dynamic metadata.
+	// matchMetadata returns the clause for a metadata input matcher. It is nil
+	// for all inputs except dynamic metadata.
 	matchMetadata func(*metadatav3.Metadata) (authz.Clause, error)
-	// unknown holds when Envoy has no data for it and gives up; nil: never.
+	// unavailable matches the requests for which Envoy has no data for this
+	// input and aborts the search. It is nil if that never happens.
 	unavailable authz.Clause
 }
 
-// input translates the inputs that Envoy's RBAC filters take. Three of them are refused: the client's port, the network
-// namespace, and environment variables of the proxy, because a Request has none of these; and CEL attributes, with CEL.
+// translateInput translates an input that Envoy's RBAC filters accept. It
+// rejects the client's port, the network namespace and the proxy's environment
+// variables, because [authz.Request] does not provide them. It also rejects CEL
+// attributes, because CEL is not supported.
 func (t *treeFlattener) translateInput(ext *corev3.TypedExtensionConfig) (*matcherInput, error) {
 	config := ext.GetTypedConfig()
 	is := func(m proto.Message) bool { return config.MessageIs(m) }
@@ -68,7 +76,8 @@ func (t *treeFlattener) translateInput(ext *corev3.TypedExtensionConfig) (*match
 	case is(&networkv3.DestinationIPInput{}):
 		return addressInput(authz.DestinationIP), unpackExtension(config, &networkv3.DestinationIPInput{})
 	case is(&networkv3.SourceIPInput{}):
-		// In Envoy this input, unlike source_ip of a principal, honours trusted forwarding headers.
+		// In Envoy this input, unlike the source_ip principal, uses trusted
+		// forwarding headers.
 		return addressInput(authz.RemoteIP), unpackExtension(config, &networkv3.SourceIPInput{})
 	case is(&networkv3.DirectSourceIPInput{}):
 		return addressInput(authz.DirectRemoteIP), unpackExtension(config, &networkv3.DirectSourceIPInput{})
@@ -86,7 +95,8 @@ func (t *treeFlattener) translateInput(ext *corev3.TypedExtensionConfig) (*match
 	return nil, unknownExtensionError(config)
 }
 
-// ofText is an input that is only text.
+// stringInput returns an input for a plain string attribute. The function text
+// builds the clause that tests the attribute against a pattern.
 func stringInput(text func(authz.Pattern) authz.Clause) *matcherInput {
 	return &matcherInput{
 		matchPattern: text,
@@ -95,7 +105,8 @@ func stringInput(text func(authz.Pattern) authz.Clause) *matcherInput {
 	}
 }
 
-// ofAddress is an address, which Envoy compares in its usual text form.
+// addressInput returns an input for an IP address, which Envoy compares in its
+// canonical string form.
 func addressInput(of authz.Address) *matcherInput {
 	in := stringInput(func(p authz.Pattern) authz.Clause { return &authz.AddressText{Of: of, Pattern: p} })
 	is := in.matchExact
@@ -129,7 +140,8 @@ func destinationPortInput() *matcherInput {
 	return in
 }
 
-// serverName is not there when it is empty.
+// serverNameInput returns an input for the TLS server name. An empty name is
+// treated as absent.
 func serverNameInput() *matcherInput {
 	in := stringInput(func(p authz.Pattern) authz.Clause {
 		return authz.And{&authz.Not{Clause: &authz.ServerName{Pattern: authz.Exact("")}}, &authz.ServerName{Pattern: p}}
@@ -143,7 +155,8 @@ func serverNameInput() *matcherInput {
 	return in
 }
 
-// ofCertificate is the names of one kind, with commas between them. Without TLS Envoy gives up, and denies.
+// certificateInput returns an input for the comma-joined certificate names of
+// the given kind. Without TLS, Envoy aborts the search and denies the request.
 func certificateInput(names authz.CertificateNames) *matcherInput {
 	in := stringInput(func(p authz.Pattern) authz.Clause {
 		return &authz.Certificate{Names: names, Joined: true, Pattern: p}

@@ -14,15 +14,17 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// predicate is a condition of a matcher tree. In Envoy it has three results: yes, no, and that there is no data to tell by,
-// which ends the whole search.
+// A treePredicate is a translated condition of a matcher tree. In Envoy, a
+// condition has three possible results: it matches, it does not match, or its
+// data is unavailable, which ends the whole search.
 type treePredicate struct {
 	matches     authz.Clause
-	unavailable authz.Clause // when there is no data; nil: never
+	unavailable authz.Clause // nil if the data is always available
 }
 
-// predicate translates a condition. As in Envoy, an "and" ends at the first part that does not hold or has no data; an "or"
-// has no data only if no part holds.
+// translatePredicate translates a condition of a matcher list. As in Envoy, an
+// "and" stops at the first part that does not match or is unavailable. An "or"
+// is unavailable only if none of its parts matches.
 func (t *treeFlattener) translatePredicate(m *matcherv3.Matcher_MatcherList_Predicate) (treePredicate, error) {
 	switch kind := m.GetMatchType().(type) {
 	case *matcherv3.Matcher_MatcherList_Predicate_SinglePredicate_:
@@ -96,7 +98,7 @@ func newTreePredicate(matches authz.Clause, unavailable authz.Or) treePredicate 
 	return treePredicate{matches, unavailable}
 }
 
-// single translates a test of one input.
+// translateSinglePredicate translates a predicate that tests one input.
 func (t *treeFlattener) translateSinglePredicate(
 	m *matcherv3.Matcher_MatcherList_Predicate_SinglePredicate,
 ) (treePredicate, error) {
@@ -107,7 +109,9 @@ func (t *treeFlattener) translateSinglePredicate(
 	p := treePredicate{unavailable: in.unavailable}
 	switch test := m.GetMatcher().(type) {
 	case *matcherv3.Matcher_MatcherList_Predicate_SinglePredicate_ValueMatch:
-		if in.matchPattern == nil { // Envoy takes it, and then it never matches
+		// Envoy accepts a value_match on a non-string input, but it never
+		// matches.
+		if in.matchPattern == nil {
 			return treePredicate{}, wrapField("value_match",
 				fmt.Errorf("%w for an input that is not a string; use custom_match", errNotSupported))
 		}
@@ -129,12 +133,15 @@ func (t *treeFlattener) translateSinglePredicate(
 	return treePredicate{}, errors.New("matcher: missing or unsupported type")
 }
 
-// inputMatcher translates the input matchers of Envoy that always say the same of the same request.
+// translateInputMatcher translates a custom input matcher on in. Only the IP
+// and metadata matchers are supported, whose results depend on nothing but the
+// request.
 func translateInputMatcher(config *anypb.Any, in *matcherInput) (authz.Clause, error) {
 	var addresses ipv3.Ip
 	var value metadatav3.Metadata
 	switch {
-	case config.MessageIs(&addresses) && in.matchPattern != nil: // its stat_prefix names a counter that nobody reads
+	case config.MessageIs(&addresses) && in.matchPattern != nil:
+		// stat_prefix only names an unused counter.
 		if err := unpackExtension(config, &addresses); err != nil {
 			return nil, err
 		}

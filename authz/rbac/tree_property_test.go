@@ -24,12 +24,16 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// Flattening a tree keeps what it says, for random trees and requests. The trees are walked here as Envoy walks them, on
-// requests of which each attribute has one plain value.
+// TestFlatteningPreservesTreeSemantics compares the flattened rules with a
+// reference implementation of Envoy's tree traversal, for random trees and
+// requests. The reference handles only concrete requests, in which each
+// attribute has a single value. The test verifies two properties:
 //
-//   - Of such a request the rules say what the walk says, with the same policy.
-//   - A request with headers on several lines, or from an address that is not known, is let pass only if the walk lets pass
-//     every plain request that it may be read as, whatever negations and on_no_match stand between.
+//   - For a concrete request, the rules return the same decision and policy as
+//     the traversal.
+//   - A request with repeated headers or an unknown address is allowed only if
+//     the traversal allows every concrete interpretation of it, regardless of
+//     negations and on_no_match.
 func TestFlatteningPreservesTreeSemantics(t *testing.T) {
 	allowed, denied, uncertainAllowed, stricter := 0, 0, 0, 0
 	for seed := range uint64(300) {
@@ -51,7 +55,9 @@ func TestFlatteningPreservesTreeSemantics(t *testing.T) {
 				name, action, result := p.evalMatcher(m)
 				pass := result == resultMatch && action != rbacv3.RBAC_DENY
 				all = all && pass
-				if p.source == nil { // only the walk has plain requests without an address
+				// Only the reference traversal can represent a concrete request
+				// without an address.
+				if p.source == nil {
 					continue
 				}
 				if result != resultMatch {
@@ -88,7 +94,8 @@ func TestFlatteningPreservesTreeSemantics(t *testing.T) {
 	}
 }
 
-// treeWorld makes random trees and requests over a small vocabulary.
+// A treeGenerator generates random matcher trees and requests from a small
+// vocabulary.
 type treeGenerator struct{ *rand.Rand }
 
 func pickRandom[T any](w treeGenerator, of ...T) T { return of[w.IntN(len(of))] }
@@ -217,7 +224,8 @@ func (w treeGenerator) predicate(depth int) *xdsmatcherv3.Matcher_MatcherList_Pr
 	return &predicate{MatchType: &xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate_{SinglePredicate: single}}
 }
 
-// plain is a request of which every attribute has one value; nil is not there.
+// A concreteRequest is a request in which every attribute has a single value. A
+// nil field is absent.
 type concreteRequest struct {
 	x, y, source, sni, uris *string
 	tls                     bool
@@ -246,7 +254,8 @@ func (p concreteRequest) toAuthzRequest() *authz.Request {
 	return u.toAuthzRequest()
 }
 
-// uncertain is a request with any number of values of its headers, and perhaps without an address.
+// An ambiguousRequest is a request whose headers may have any number of values
+// and whose address may be unknown.
 type ambiguousRequest struct {
 	x, y              []string
 	source, sni, uris *string
@@ -291,7 +300,8 @@ func (u ambiguousRequest) toAuthzRequest() *authz.Request {
 	return r
 }
 
-// readings are the plain requests that u may be. An address that is not known may be any, or, as Envoy reads it, none.
+// interpretations returns the concrete requests that u may represent. An
+// unknown address may be any address or, as Envoy treats it, absent.
 func (u ambiguousRequest) interpretations() []concreteRequest {
 	header := func(all []string) []*string {
 		if len(all) == 0 {
@@ -315,13 +325,13 @@ func (u ambiguousRequest) interpretations() []concreteRequest {
 			}
 		}
 	}
-	if len(u.x) == 1 && len(u.y) <= 1 || len(u.x) == 0 { // each value alone and joined are the same
+	if len(u.x) == 1 && len(u.y) <= 1 || len(u.x) == 0 { // a single value equals the joined value
 		all = slices.CompactFunc(all, func(a, b concreteRequest) bool { return a.String() == b.String() })
 	}
 	return all
 }
 
-// result is the outcome of a match in Envoy.
+// A matchResult is the outcome of evaluating a matcher or a predicate in Envoy.
 type matchResult uint8
 
 const (
@@ -330,14 +340,15 @@ const (
 	resultUnavailable
 )
 
-// walk goes through a matcher: the action that is reached.
+// evalMatcher traverses m as Envoy does, and returns the name and action that p
+// reaches.
 func (p concreteRequest) evalMatcher(m *xdsmatcherv3.Matcher) (name string, action rbacv3.RBAC_Action, r matchResult) {
 	branches := p.candidateBranches(m)
 	if branches == nil {
 		return "", 0, resultUnavailable
 	}
 	for _, on := range branches {
-		if on == nil { // a predicate without data
+		if on == nil { // a predicate whose data is unavailable
 			return "", 0, resultUnavailable
 		}
 		if inner := on.GetMatcher(); inner != nil {
@@ -355,8 +366,9 @@ func (p concreteRequest) evalMatcher(m *xdsmatcherv3.Matcher) (name string, acti
 	return "", 0, resultNoMatch
 }
 
-// branches are those that are tried, in order, with on_no_match at the end; nil: there is no data. A nil branch is where a list
-// comes to a predicate without data.
+// candidateBranches returns the branches of m that are tried for p, in order,
+// with on_no_match last. It returns nil if the input of m is unavailable. A nil
+// element marks a list predicate whose data is unavailable.
 func (p concreteRequest) candidateBranches(m *xdsmatcherv3.Matcher) []*xdsmatcherv3.Matcher_OnMatch {
 	all := []*xdsmatcherv3.Matcher_OnMatch{}
 	for _, fm := range m.GetMatcherList().GetMatchers() {
@@ -494,7 +506,8 @@ func (p concreteRequest) evalPredicate(m *xdsmatcherv3.Matcher_MatcherList_Predi
 	return resultNoMatch
 }
 
-// input is a value, nil when it is absent; not ok: there is no data.
+// inputValue returns the value of the input ext for p, or nil if it is absent.
+// It returns false if the data is unavailable.
 func (p concreteRequest) inputValue(ext *corev3.TypedExtensionConfig) (v *string, ok bool) {
 	config, err := ext.GetTypedConfig().UnmarshalNew()
 	if err != nil {

@@ -9,25 +9,28 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// Parts of trees, in YAML.
+// These constants are YAML fragments of matcher trees.
 const (
 	networkInputPrefix = `"@type": envoy.extensions.matching.common_inputs.network.v3.`
 	headerInput        = `"@type": envoy.type.matcher.v3.HttpRequestHeaderMatchInput, header_name: x`
 	allowAction        = `{action: {name: a, typed_config: {"@type": envoy.config.rbac.v3.Action, name: p}}}`
 )
 
-// lookupBy is a matcher that looks an input up in a map of some kind.
+// matcherTreeYAML returns a matcher that looks up input in the map described by
+// kind.
 func matcherTreeYAML(input, kind string) string {
 	return `{matcher_tree: {input: {name: i, typed_config: {` + input + `}}, ` + kind + `}}`
 }
 
-// allowIf is a matcher that allows what passes one test of an input.
+// allowIfYAML returns a matcher that allows the requests whose input passes
+// test.
 func allowIfYAML(input, test string) string {
 	return `{matcher_list: {matchers: [{predicate: {single_predicate: {input: {name: i, typed_config: {` + input +
 		`}}, ` + test + `}}, on_match: ` + allowAction + `}]}}`
 }
 
-// byRange is a map of one range of addresses.
+// ipMatcherYAML returns a custom matcher that selects branch for addresses in
+// 10.0.0.0/8.
 func ipMatcherYAML(branch string) string {
 	return `custom_match: {name: m, typed_config: {"@type": xds.type.matcher.v3.IPMatcher,
 		range_matchers: [{ranges: [{address_prefix: 10.0.0.0, prefix_len: 8}], on_match: ` + branch + `}]}}`
@@ -57,7 +60,9 @@ func TestMatcherDepthLimit(t *testing.T) {
 	}
 }
 
-// A branch that cannot be translated is an error with the way to it. Left out, a denial in it would be lost.
+// TestInvalidBranchErrorHasFieldPath verifies that a branch that cannot be
+// translated causes an error with its field path. Skipping the branch could
+// lose a denial.
 func TestInvalidBranchErrorHasFieldPath(t *testing.T) {
 	const bad = `{action: {name: a, typed_config: {"@type": google.protobuf.Empty}}}`
 	for kind, fieldPath := range map[string]string{
@@ -72,7 +77,9 @@ func TestInvalidBranchErrorHasFieldPath(t *testing.T) {
 	}
 }
 
-// An exact value is compared as text: an address or a port matches only as Envoy writes it.
+// TestMatcherTreeExactValues verifies that exact values are compared as
+// strings, so that an address or a port matches only in the form in which Envoy
+// formats it.
 func TestMatcherTreeExactValues(t *testing.T) {
 	request := &authz.Request{
 		HTTP: true, Headers: testHeaders{"x": {"Abc"}}, Destination: netip.MustParseAddrPort("[2001:db8::1]:80"),
@@ -89,14 +96,16 @@ func TestMatcherTreeExactValues(t *testing.T) {
 		{networkInputPrefix + "DestinationIPInput", `exact: nonsense`, false},
 		{networkInputPrefix + "DestinationPortInput", `exact: "80"`, true},
 		{networkInputPrefix + "DestinationPortInput", `exact: "080"`, false},
-		{networkInputPrefix + "DestinationPortInput", `exact: "65616"`, false}, // 80 in its lower 16 bits
+		// 80 in its lower 16 bits.
+		{networkInputPrefix + "DestinationPortInput", `exact: "65616"`, false},
 	} {
 		f, err := compileTreeFilter(t, allowIfYAML(c.input, `value_match: {`+c.test+`}`))
 		if err != nil || f.Enforced.Decide(request).Allowed != c.want {
 			t.Errorf("%s, %s: %v, want allowed %v", c.input, c.test, err, c.want)
 		}
 	}
-	// A port becomes a test of the number, which an explanation names as a port.
+	// An exact port becomes a numeric test, so that explanations describe it as
+	// a port.
 	if got := destinationPortInput().matchExact("8080"); !reflect.DeepEqual(got,
 		&authz.DestinationPort{From: 8080, To: 8081}) {
 		t.Errorf("%#v", got)

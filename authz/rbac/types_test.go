@@ -1,6 +1,6 @@
 package rbac
 
-// The types of extensions that are refused, which fixtures name.
+// These imports register the unsupported extension types that the fixtures use.
 import (
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/matching/common_inputs/environment_variable/v3"
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/matching/input_matchers/consistent_hashing/v3"

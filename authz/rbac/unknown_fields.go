@@ -9,8 +9,9 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// refuseUnknownFields returns an error for a field that is in the message but not in the protobufs compiled in: a
-// newer control plane has sent a condition that this build would not apply.
+// rejectUnknownFields returns an error if m contains a field that is missing
+// from the protobuf definitions in this build. Such a field may be a condition
+// from a newer control plane, which this build would not enforce.
 func rejectUnknownFields(m proto.Message) error {
 	return findUnknownField(m.ProtoReflect())
 }
@@ -39,7 +40,9 @@ func findUnknownField(m protoreflect.Message) error {
 		case field.Message() == nil:
 		case field.IsList():
 			for i := 0; i < v.List().Len() && err == nil; i++ {
-				if err = findUnknownField(v.List().Get(i).Message()); err != nil { // a large set has many, so no name is made before
+				// Format the field name only on error, because a large set has
+				// many elements.
+				if err = findUnknownField(v.List().Get(i).Message()); err != nil {
 					err = wrapField(fmt.Sprintf("%s[%d]", field.Name(), i), err)
 				}
 			}

@@ -11,12 +11,14 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// surelyKnown reports that a set of rules has no unknown fields. It goes through what istiod writes without reflection, which for
-// 100,000 policies is most of the time that compiling them takes. At anything else it gives up: false is no verdict, and
-// refuseUnknownFields then looks at everything.
+// fastCheckKnownFields reports whether rules certainly has no unknown fields.
+// It traverses the messages that istiod generates without using reflection,
+// which would take most of the compile time for 100,000 policies. It returns
+// false for any other message. A false result is inconclusive, and
+// rejectUnknownFields then performs the full check.
 //
-// Each case below names every field of its message that may hold a message. TestSurelyKnownKnowsAllFields fails when there is one
-// more in the API.
+// Each function below must cover every message-typed field of its message.
+// TestFastCheckCoversAllMessageFields fails if the API gains another one.
 func fastCheckKnownFields(rules *rbacv3.RBAC) bool {
 	if !hasNoUnknownFields(rules) || rules.GetAuditLoggingOptions() != nil {
 		return false
@@ -29,9 +31,11 @@ func fastCheckKnownFields(rules *rbacv3.RBAC) bool {
 	return true
 }
 
-// surelyValid reports that validate would find nothing wrong with a set of rules. It is validate in one go over each policy, and
-// over many at once: 100,000 of them do not fit the processor's caches, so that each going through all of them counts. As with
-// surelyKnown, false is no verdict.
+// fastValidate reports whether validateMessage would certainly accept rules. It
+// performs both checks in a single pass over each policy, and checks many
+// policies in parallel. Each pass is expensive because 100,000 policies do not
+// fit in the CPU caches. As with fastCheckKnownFields, a false result is
+// inconclusive.
 func fastValidate(rules *rbacv3.RBAC) bool {
 	if _, known := rbacv3.RBAC_Action_name[int32(rules.GetAction())]; !known || !hasNoUnknownFields(rules) ||
 		rules.GetAuditLoggingOptions() != nil {
@@ -59,7 +63,8 @@ func isKnownPolicy(p *rbacv3.Policy) bool {
 		allSatisfy(p.GetPermissions(), isKnownPermission) && allSatisfy(p.GetPrincipals(), isKnownPrincipal)
 }
 
-// clean reports that the message itself has no unknown fields.
+// hasNoUnknownFields reports whether m itself has no unknown fields. It does
+// not check nested messages.
 func hasNoUnknownFields(m proto.Message) bool { return len(m.ProtoReflect().GetUnknown()) == 0 }
 
 func allSatisfy[M any](list []M, known func(M) bool) bool {

@@ -13,7 +13,9 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// surelyKnown has a case for every message in these, or gives up at it.
+// TestFastCheckCoversAllMessageFields verifies that these messages have no
+// message-typed fields other than those that fastCheckKnownFields either
+// traverses or treats as inconclusive.
 func TestFastCheckCoversAllMessageFields(t *testing.T) {
 	for want, m := range map[string]proto.Message{
 		"audit_logging_options policies":                                &rbacv3.RBAC{},
@@ -21,7 +23,8 @@ func TestFastCheckCoversAllMessageFields(t *testing.T) {
 		"rules":      &rbacv3.Permission_Set{},
 		"ids":        &rbacv3.Principal_Set{},
 		"google_re2": &matcherv3.RegexMatcher{},
-		// Of the messages with a oneof, those outside of it.
+		// For messages with a oneof, only the fields outside the oneof are
+		// listed.
 		"": &rbacv3.Permission{}, " ": &rbacv3.Principal{}, "  ": &routev3.HeaderMatcher{},
 		"   ": &matcherv3.StringMatcher{}, "    ": &matcherv3.FilterStateMatcher{}, "     ": &matcherv3.PathMatcher{},
 	} {
@@ -42,7 +45,8 @@ func TestFastCheckCoversAllMessageFields(t *testing.T) {
 	}
 }
 
-// An unknown field is found wherever it is, in everything that surelyKnown goes through.
+// TestFastCheckFindsUnknownFields verifies that an unknown field is detected in
+// every message that fastCheckKnownFields traverses.
 func TestFastCheckFindsUnknownFields(t *testing.T) {
 	rules := parseJSON(t, &rbacv3.RBAC{}, `{"policies": {"p": {
 		"permissions": [{"and_rules": {"rules": [

@@ -12,15 +12,18 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 )
 
-// newField is a field of a newer API.
+// unknownFieldBytes is the wire encoding of a field that only a newer API would
+// define.
 var unknownFieldBytes = protowire.AppendVarint(protowire.AppendTag(nil, 77, protowire.VarintType), 1)
 
 func isUnknownFieldError(err error) bool {
 	return err != nil && strings.Contains(err.Error(), "unknown field number 77 in ")
 }
 
-// A field that is not known is refused in every message, also of the kinds that istiod does not write, and inside every extension. So is an
-// extension that cannot be read.
+// TestUnknownFieldsRejectedInEveryMessage verifies that an unknown field is
+// rejected in every message, including kinds that istiod does not generate and
+// messages inside extensions. It also verifies that a truncated extension is
+// rejected.
 func TestUnknownFieldsRejectedInEveryMessage(t *testing.T) {
 	rules := func(permission, principal string) fixtureBlock {
 		return fixtureBlock{
@@ -75,7 +78,8 @@ func TestUnknownFieldsRejectedInEveryMessage(t *testing.T) {
 	}
 }
 
-// One policy of many is found, in whatever order the map gives them.
+// TestUnknownFieldInOneOfManyPolicies verifies that an unknown field in one of
+// many policies is found regardless of map iteration order.
 func TestUnknownFieldInOneOfManyPolicies(t *testing.T) {
 	rules := &rbacv3.RBAC{Policies: map[string]*rbacv3.Policy{}}
 	for i := range 100 {
@@ -88,7 +92,9 @@ func TestUnknownFieldInOneOfManyPolicies(t *testing.T) {
 	}
 }
 
-// The search for unknown fields goes on behind a map of numbers, and into the extension of a string matcher.
+// TestUnknownFieldsInUnsupportedMessages verifies that the search for unknown
+// fields continues past a map of scalars, and into the extension of a string
+// matcher.
 func TestUnknownFieldsInUnsupportedMessages(t *testing.T) {
 	cel := parseJSON(t, &rbacv3.Policy{},
 		`{"checked_condition": {"source_info": {"positions": {"1": 1}, "macro_calls": {"1": {}}}}}`)

@@ -7,11 +7,15 @@ import (
 	"slices"
 )
 
-// compromised are roots that no image trusts, whatever the machine that builds it does: in October 2026 the private keys of several eMudhra
-// intermediates below them were compromised. Envoy has taken them out of the bundle that it builds in.
+// compromisedRoots lists the common names of root certificates that the image
+// never trusts, even if the build machine does. In October 2026, the private
+// keys of several eMudhra intermediates under these roots were compromised.
+// Envoy has removed the roots from its built-in bundle.
 var compromisedRoots = []string{"AAA Certificate Services", "emSign ECC Root CA - G3"}
 
-// withoutCompromised leaves those roots out of a bundle, and names them. A bundle without any stays as it is.
+// removeCompromisedRoots returns the PEM bundle without the [compromisedRoots],
+// and the names of the roots that it removed. A bundle that contains none of
+// them is returned unchanged.
 func removeCompromisedRoots(bundle []byte) (kept []byte, removed []string) {
 	var out bytes.Buffer
 	for rest := bundle; ; {
@@ -19,13 +23,14 @@ func removeCompromisedRoots(bundle []byte) (kept []byte, removed []string) {
 		if block, rest = pem.Decode(rest); block == nil {
 			break
 		}
-		// What cannot be parsed is no root for the waypoint, either.
+		// A certificate that does not parse can stay, because the waypoint
+		// cannot use it as a root either.
 		if c, err := x509.ParseCertificate(block.Bytes); err == nil &&
 			slices.Contains(compromisedRoots, c.Subject.CommonName) {
 			removed = append(removed, c.Subject.CommonName)
 			continue
 		}
-		_ = pem.Encode(&out, block) // a buffer takes everything
+		_ = pem.Encode(&out, block) // writing to a buffer cannot fail
 	}
 	if len(removed) == 0 {
 		return bundle, nil

@@ -13,7 +13,8 @@ func newRootPEM(t *testing.T, name string) []byte {
 	return testpki.NewCA(name).PEM()
 }
 
-// Roots whose intermediates are compromised are not in the image; all others are.
+// TestCompromisedRootsAreRemoved verifies that roots with compromised
+// intermediates are removed from the bundle, and that all other roots are kept.
 func TestCompromisedRootsAreRemoved(t *testing.T) {
 	good, other := newRootPEM(t, "Good Root"), newRootPEM(t, "Other Root")
 	kept, removed := removeCompromisedRoots(slices.Concat(good, newRootPEM(t, "AAA Certificate Services"), other,

@@ -19,16 +19,18 @@ import (
 	"github.com/gowaypoint/gowaypoint/charts"
 )
 
-// Media types that Helm gives a chart in a registry.
+// These are the media types that Helm uses for a chart in an OCI registry.
 const (
 	chartConfigType = "application/vnd.cncf.helm.config.v1+json"
 	chartLayerType  = "application/vnd.cncf.helm.chart.content.v1.tar+gzip"
 )
 
-// versions are the lines of Chart.yaml that a release decides. Chart and image are released together.
+// versionLinePattern matches the lines of Chart.yaml that a release sets. The
+// chart and the image are released with the same version.
 var versionLinePattern = regexp.MustCompile(`(?m)^(version|appVersion): .*$`)
 
-// packChart returns the chart as `helm package` does, and its Chart.yaml.
+// packChart packs the chart for the given version as "helm package" does. It
+// returns the archive and the contents of its Chart.yaml.
 func packChart(version string, modified time.Time) (packed, metadata []byte, err error) {
 	var files []tarEntry
 	err = fs.WalkDir(charts.Waypoint(), ".", func(name string, d fs.DirEntry, err error) error {
@@ -60,7 +62,8 @@ func packChart(version string, modified time.Time) (packed, metadata []byte, err
 	return out.Bytes(), metadata, nil
 }
 
-// buildChart returns the packed chart, and the tarball of an OCI image layout that has what `helm push` would make of it.
+// buildChart returns the packed chart, and the tarball of an OCI image layout
+// with the artifact that "helm push" would create from it.
 func buildChart(tag string, created time.Time) (packed, artifact []byte, err error) {
 	repository, version, err := splitTag(tag)
 	if err != nil {
@@ -88,8 +91,8 @@ func buildChart(tag string, created time.Time) (packed, artifact []byte, err err
 }
 
 // A chartArtifact is a Helm chart as an OCI artifact. It implements
-// [partial.CompressedImageCore], because package mutate only builds images whose
-// configuration is that of a container.
+// [partial.CompressedImageCore], because package mutate only builds images
+// whose configuration is that of a container.
 type chartArtifact struct {
 	config  []byte
 	content v1.Layer

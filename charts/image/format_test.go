@@ -5,7 +5,7 @@ import "time"
 // The tests read the output with these types, which follow the OCI image
 // specification, so that they do not depend on the library that writes it.
 
-// Media types of the OCI image specification.
+// These are the media types of the OCI image specification.
 const (
 	indexType    = "application/vnd.oci.image.index.v1+json"
 	manifestType = "application/vnd.oci.image.manifest.v1+json"
@@ -67,7 +67,7 @@ type historyEntry struct {
 	CreatedBy string    `json:"created_by"`
 }
 
-// dockerManifest is an element of a docker archive's manifest.json.
+// A dockerManifest is an element of a Docker archive's manifest.json.
 type dockerManifest struct {
 	Config   string
 	RepoTags []string

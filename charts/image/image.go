@@ -25,14 +25,15 @@ import (
 )
 
 type options struct {
-	binaries [][]byte // one an architecture
-	caBundle []byte   // PEM; nil for none
+	binaries [][]byte // one per architecture
+	caBundle []byte   // in PEM format; may be nil
 	tag      string   // repository:tag
-	platform string   // os/arch that each binary has to be for; "" is any
+	platform string   // required os/arch; if empty, any
 	created  time.Time
 }
 
-// build returns the tarball. Of several binaries it makes an image index, of which runtimes take the image for their machine.
+// buildImage returns the image tarball. For several binaries it creates an
+// image index, from which a runtime selects the image for its machine.
 func buildImage(o options) ([]byte, error) {
 	repository, version, err := splitTag(o.tag)
 	if err != nil {
@@ -58,7 +59,8 @@ func buildImage(o options) ([]byte, error) {
 		}
 		tags := []string{o.tag}
 		if len(o.binaries) > 1 {
-			// Docker gives a shared tag to the last image, so each also gets its own.
+			// Docker gives a shared tag to the last image, so each also gets
+			// its own.
 			tags = append(tags, o.tag+"-"+arch)
 		}
 		images = append(images, mutate.IndexAddendum{
@@ -89,10 +91,13 @@ func newImage(binary []byte, arch, version string, o options) (v1.Image, error) 
 	base, err = mutate.ConfigFile(base, &v1.ConfigFile{
 		Created: created, Architecture: arch, OS: "linux", RootFS: v1.RootFS{Type: "layers"},
 		Config: v1.Config{
-			User: "1337:1337", // Istio's proxy user: the pod says so too, and OpenShift may override it
+			// This is Istio's proxy user. The pod sets it too, and OpenShift
+			// may override it.
+			User: "1337:1337",
 			Env: []string{
-				"PATH=/usr/local/bin:/usr/bin:/bin", // `kubectl exec … -- pilot-agent request` names no directory
-				// Node metadata ISTIO_PROXY_SHA: what the proxy is, exactly.
+				"PATH=/usr/local/bin:/usr/bin:/bin", // for "kubectl exec -- pilot-agent request"
+				// The node metadata ISTIO_PROXY_SHA identifies the exact
+				// binary.
 				"ISTIO_META_ISTIO_PROXY_SHA=gowaypoint:" + hexDigest(binary),
 			},
 			Entrypoint: []string{"/usr/local/bin/pilot-agent"},
@@ -116,13 +121,16 @@ func newImage(binary []byte, arch, version string, o options) (v1.Image, error) 
 // image's name.
 func nameAnnotations(repository, version string) map[string]string {
 	return map[string]string{
-		"org.opencontainers.image.ref.name": version,                                       // skopeo
-		"io.containerd.image.name":          qualifyRepository(repository) + ":" + version, // ctr, kind, podman
+		// Skopeo.
+		"org.opencontainers.image.ref.name": version,
+		// Ctr, kind, podman.
+		"io.containerd.image.name": qualifyRepository(repository) + ":" + version,
 	}
 }
 
-// layoutTarball returns a reproducible tarball of an OCI image layout whose only
-// entry is top. If docker is not nil, the tarball is also a Docker archive.
+// layoutTarball returns a reproducible tarball of an OCI image layout whose
+// only entry is top. If docker is not nil, the tarball is also a Docker
+// archive.
 func layoutTarball(top mutate.IndexAddendum, docker tarball.Manifest, created time.Time) ([]byte, error) {
 	dir, err := os.MkdirTemp("", "image")
 	if err != nil {
@@ -163,12 +171,14 @@ func hexDigest(data []byte) string {
 
 func blobPath(digest string) string { return "blobs/" + strings.Replace(digest, ":", "/", 1) }
 
-// reference is the part of the grammar of image names that the checks below need: [host[:port]/]path[/path…]:tag.
+// imageRefPattern matches the subset of the image reference grammar that this
+// command supports: [host[:port]/]path[/path...]:tag.
 var imageRefPattern = regexp.MustCompile(
 	`^([a-zA-Z0-9.-]+(?::[0-9]+)?/)?[a-z0-9]+(?:[._-]+[a-z0-9]+)*(?:/[a-z0-9]+(?:[._-]+[a-z0-9]+)*)*:[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}$`)
 
-// splitTag separates the version from the repository. A name without a slash is refused: istiod uses the annotation
-// sidecar.istio.io/proxyImage only if it has one, and would run Envoy without a word.
+// splitTag splits an image reference into its repository and version. It
+// rejects a name without a slash, because istiod ignores such a name in the
+// annotation sidecar.istio.io/proxyImage and silently runs Envoy.
 func splitTag(tag string) (repository, version string, err error) {
 	if !imageRefPattern.MatchString(tag) {
 		return "", "", fmt.Errorf("invalid -tag %q: expected repository:tag, such as "+
@@ -182,7 +192,8 @@ func splitTag(tag string) (repository, version string, err error) {
 	return tag[:i], tag[i+1:], nil
 }
 
-// canonical puts Docker's registry before a repository that names none, as containerd wants it.
+// qualifyRepository prefixes repository with docker.io if it names no registry,
+// as containerd requires.
 func qualifyRepository(repository string) string {
 	host, _, _ := strings.Cut(repository, "/")
 	if host == "localhost" || strings.ContainsAny(host, ".:") {
@@ -191,10 +202,12 @@ func qualifyRepository(repository string) string {
 	return "docker.io/" + repository
 }
 
-// machines are the platforms that the project is built for.
+// platformByMachine maps ELF machine types to the supported platforms.
 var platformByMachine = map[elf.Machine]string{elf.EM_X86_64: "linux/amd64", elf.EM_AARCH64: "linux/arm64"}
 
-// checkBinary returns the binary's architecture if it can run in the image, which has no loader and no libc, and on platform, if that is given.
+// checkBinary verifies that binary can run in the image, which has no dynamic
+// loader and no libc, and returns its architecture. If platform is not empty,
+// the binary must be built for it.
 func checkBinary(binary []byte, platform string) (string, error) {
 	f, err := elf.NewFile(bytes.NewReader(binary))
 	if err != nil {

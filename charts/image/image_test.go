@@ -17,7 +17,9 @@ import (
 	"time"
 )
 
-// program writes a Linux binary that holds no instructions: headers are all that an image looks at. The segment is PT_LOAD in a static one.
+// writeELFStub writes a Linux executable that consists only of ELF headers,
+// which are all that the command inspects, and returns its path. For a static
+// binary, segment is PT_LOAD.
 func writeELFStub(t *testing.T, machine elf.Machine, segment elf.ProgType) string {
 	t.Helper()
 	head := elf.Header64{
@@ -73,7 +75,8 @@ func untar(t *testing.T, raw []byte) (files map[string]tarFile, names []string) 
 	}
 }
 
-// follow returns a blob after checking it against its descriptor.
+// resolveBlob returns the blob that d refers to, after verifying its media
+// type, size and digest.
 func resolveBlob(t *testing.T, files map[string]tarFile, d descriptor, mediaType string) []byte {
 	t.Helper()
 	f, ok := files[blobPath(d.Digest)]
@@ -97,7 +100,8 @@ func decodeJSON[T any](t *testing.T, data []byte) T {
 	return v
 }
 
-// The image is read back as a runtime reads it, from each of its tables of contents.
+// TestImageContents reads the image back as a runtime would, through both the
+// OCI index and the Docker manifest.
 func TestImageContents(t *testing.T) {
 	for arch, machine := range map[string]elf.Machine{"amd64": elf.EM_X86_64, "arm64": elf.EM_AARCH64} {
 		t.Run(arch, func(t *testing.T) {
@@ -116,7 +120,7 @@ func TestImageContents(t *testing.T) {
 			if err := run(args(first), "1700000000"); err != nil {
 				t.Fatal(err)
 			}
-			// The input's own times and modes are not in the image.
+			// The input file's timestamps and mode must not affect the image.
 			later := time.Now().Add(time.Hour)
 			if err := errors.Join(os.Chtimes(binary, later, later), os.Chmod(binary, 0o700),
 				run(args(second), "1700000000")); err != nil {
@@ -257,7 +261,9 @@ func checkLayer(t *testing.T, layer, binary []byte) {
 	}
 }
 
-// What would make an image that does not start, or that istiod does not take, is refused with the flag's name.
+// TestInvalidFlagsAreRejected verifies that input that would yield an image
+// that does not start, or that istiod ignores, is rejected with a helpful
+// error.
 func TestInvalidFlagsAreRejected(t *testing.T) {
 	dir := t.TempDir()
 	amd64, script, windows := writeELFStub(t, elf.EM_X86_64, elf.PT_LOAD), filepath.Join(dir, "script"),
@@ -315,7 +321,8 @@ func TestInvalidFlagsAreRejected(t *testing.T) {
 	}
 }
 
-// A binary with an interpreter needs a loader that the image has not got.
+// TestDynamicBinaryIsRejected verifies that a binary with an ELF interpreter is
+// rejected, because the image has no dynamic loader.
 func TestDynamicBinaryIsRejected(t *testing.T) {
 	binary, err := os.ReadFile(writeELFStub(t, elf.EM_X86_64, elf.PT_INTERP))
 	if err != nil {
@@ -326,7 +333,8 @@ func TestDynamicBinaryIsRejected(t *testing.T) {
 	}
 }
 
-// A later entry may link to an earlier one only.
+// TestLinkBeforeTargetIsRejected verifies that a hard link can refer only to an
+// earlier entry.
 func TestLinkBeforeTargetIsRejected(t *testing.T) {
 	err := writeTar(io.Discard, []tarEntry{{path: "a", linkTarget: "b"}, {path: "b"}}, time.Unix(0, 0))
 	if err == nil {

@@ -11,7 +11,8 @@ import (
 	"testing"
 )
 
-// Of two binaries comes one image with two platforms; the older tables of contents have it as two images.
+// TestMultiArchIndex verifies that two binaries yield one OCI image with two
+// platforms, and two images in the Docker manifest.
 func TestMultiArchIndex(t *testing.T) {
 	out := filepath.Join(t.TempDir(), "image.tar")
 	arm64, amd64 := writeELFStub(t, elf.EM_AARCH64, elf.PT_LOAD), writeELFStub(t, elf.EM_X86_64, elf.PT_LOAD)
@@ -48,7 +49,9 @@ func TestMultiArchIndex(t *testing.T) {
 	}
 }
 
-// What a registry gets holds the packed chart, which has the version of the tag. e2e/chart gives the package to Helm.
+// TestChartArtifact verifies that the OCI artifact contains the packed chart,
+// and that the chart has the tag's version. e2e/chart tests the package with
+// Helm.
 func TestChartArtifact(t *testing.T) {
 	dir := t.TempDir()
 	out, packed := filepath.Join(dir, "chart.tar"), filepath.Join(dir, "waypoint-9.8.7.tgz")

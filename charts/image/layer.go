@@ -16,7 +16,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 )
 
-// entry is a directory (path ends in "/"), a hard link (link is set) or a file.
+// A tarEntry is a directory (path ends in "/"), a hard link (linkTarget is set)
+// or a regular file.
 type tarEntry struct {
 	path       string
 	mode       int64
@@ -30,19 +31,22 @@ const (
 	agentPath = "usr/local/bin/pilot-agent"
 )
 
-// This returns the image layer that contains binary and the files it needs.
+// buildLayer returns the image layer that contains binary and the files it
+// needs.
 func buildLayer(binary []byte, o options) (v1.Layer, error) {
 	files := []tarEntry{
 		{path: agentPath, mode: 0o755, data: binary},
 		{path: "usr/local/bin/waypoint", mode: 0o755, linkTarget: agentPath},
-		// Names for the ids, for tools that show them.
+		// These files name the user and group IDs, for tools that display them.
 		{
 			path: "etc/passwd", mode: 0o644,
 			data: []byte("root:x:0:0:root:/:/sbin/nologin\nistio-proxy:x:1337:1337:istio-proxy:/:/sbin/nologin\n"),
 		},
 		{path: "etc/group", mode: 0o644, data: []byte("root:x:0:\nistio-proxy:x:1337:\n")},
-		// Where the pod mounts volumes. Runtimes would make them, but not all on a read-only root. What is written to belongs to
-		// the proxy and to group 0, which any user that OpenShift picks is in.
+		// These are the pod's mount points. Some runtimes cannot create them on
+		// a read-only root file system. Writable directories belong to the
+		// proxy user and to group 0, which includes any user that OpenShift
+		// assigns.
 		{path: "etc/istio/config/", mode: 0o755},
 		{path: "etc/istio/pod/", mode: 0o755},
 		{path: "etc/istio/proxy/", mode: 0o775, uid: proxyUID},
@@ -66,8 +70,9 @@ func buildLayer(binary []byte, o options) (v1.Layer, error) {
 		tarball.WithCompressionLevel(gzip.BestCompression), tarball.WithCompressedCaching)
 }
 
-// writeTar writes the entries sorted by path, with the directories that lead to them before them. A link sorts after its target only if
-// its name does, which writeTar checks: readers make links as they come.
+// writeTar writes files to w as a tar archive, sorted by path and with parent
+// directories added. It returns an error if a hard link sorts before its
+// target, because readers create links in archive order.
 func writeTar(w io.Writer, files []tarEntry, modified time.Time) error {
 	all := map[string]tarEntry{}
 	for _, f := range files {

@@ -11,10 +11,12 @@ import (
 	"time"
 )
 
-// systemCA is where Debian, Alpine and their derivatives keep the CA bundle; the image has it at the same place, where Go looks first.
+// systemCAPath is the location of the CA bundle on Debian, Alpine and their
+// derivatives. The image uses the same path, which Go checks first.
 const systemCAPath = "/etc/ssl/certs/ca-certificates.crt"
 
-// otherCA are the places of other build machines: macOS and BSD, Fedora.
+// otherCAPaths lists the locations of the CA bundle on other build machines
+// (macOS, BSD and Fedora).
 var otherCAPaths = []string{"/etc/ssl/cert.pem", "/etc/pki/tls/certs/ca-bundle.crt"}
 
 func main() {
@@ -74,7 +76,7 @@ func run(args []string, epoch string) error {
 			return err
 		}
 		return errors.Join(os.WriteFile(*chart, packed, 0o644),
-			os.WriteFile(*out, artifact, 0o644)) //nolint:gosec // a chart is no secret
+			os.WriteFile(*out, artifact, 0o644)) // the chart is public
 	}
 	for _, name := range binaries {
 		binary, err := os.ReadFile(name)
@@ -103,10 +105,11 @@ func run(args []string, epoch string) error {
 	if err != nil {
 		return err
 	}
-	return os.WriteFile(*out, archive, 0o644) //nolint:gosec // an image is no secret
+	return os.WriteFile(*out, archive, 0o644) // the image is public
 }
 
-// defaultCA is the CA bundle of this machine, or [systemCA] if there is none.
+// defaultCAPath returns the path of the build machine's CA bundle, or
+// [systemCAPath] if no bundle exists.
 func defaultCAPath() string {
 	for _, name := range append([]string{systemCAPath}, otherCAPaths...) {
 		if _, err := os.Stat(name); err == nil {

@@ -1,19 +1,22 @@
-// Command waypoint is an Istio ambient waypoint.
+// Command waypoint is a waypoint proxy for Istio ambient mode, with tools to
+// deploy and observe it and to work with authorization policies.
 //
-//	waypoint proxy waypoint …   run as the container istio-proxy of a waypoint pod, with the arguments of pilot-agent
-//	waypoint request GET /…     ask a port of a running waypoint, as pilot-agent does
-//	waypoint wait               wait until the waypoint next to us is ready
-//	waypoint tap                requests of a waypoint as they end, with verdict and reason
-//	waypoint top                what a waypoint does, live, by route and by policy
-//	waypoint dashboard          the admin UI for all replicas of a waypoint
-//	waypoint preflight          what would change if this took the place of an Envoy waypoint
-//	waypoint conformance        whether a live waypoint enforces the policies that are configured
-//	waypoint apply              a waypoint for one service account; also status, canary and delete
-//	waypoint version            what this is
-//	waypoint demo               everything on one machine: control plane, client, destination (see README)
-//	waypoint authz …            what AuthorizationPolicy does with a request, from files (see docs/guides/check-policies.md)
+//	waypoint proxy waypoint ...  run as a waypoint pod's istio-proxy container, with pilot-agent's arguments
+//	waypoint request GET /...    send a request to a local waypoint's admin port, as pilot-agent does
+//	waypoint wait                wait until the local waypoint is ready
+//	waypoint tap                 stream completed requests with their decisions and failure reasons
+//	waypoint top                 show live traffic by route and by policy
+//	waypoint dashboard           serve the admin UI for all replicas of a waypoint
+//	waypoint preflight           report the effects of replacing an Envoy waypoint
+//	waypoint conformance         verify that a live waypoint enforces its policies
+//	waypoint apply               deploy a waypoint for one service account (see also status, canary and delete)
+//	waypoint version             print the version
+//	waypoint demo                run a control plane, a waypoint, a client and a backend locally (see README.md)
+//	waypoint authz ...           evaluate AuthorizationPolicies from files (see docs/guides/check-policies.md)
 //
-// It behaves the same under the name pilot-agent, which the pod's template expects in the image. Package extend/program has the commands.
+// The binary behaves the same when it is invoked as pilot-agent, the name that
+// Istio's pod template expects in the image. The commands are implemented in
+// internal/cli, which package extend/program calls.
 package main
 
 import "github.com/gowaypoint/gowaypoint/extend/program"

@@ -14,11 +14,12 @@ import (
 	gateway "sigs.k8s.io/gateway-api/apis/v1"
 )
 
-// An api maps the name of each message to its fields, and each field to the name
-// of its message, or to "" if it is a scalar. The fields have their YAML names.
+// An apiSchema maps the name of each message to its fields, and each field to
+// the name of its message, or to "" if it is a scalar. The fields have their
+// YAML names.
 type apiSchema map[string]map[string]string
 
-// roots maps each kind of resource to the message of its spec.
+// specMessages maps each kind of resource to the message of its spec.
 type specMessages map[string]string
 
 // loadAPI reads the API definitions.
@@ -41,14 +42,14 @@ func loadAPI() (apiSchema, specMessages) {
 	return a, r
 }
 
-// addMessage adds an Istio message, such as networking.HTTPRetry, and returns its
-// name. Well-known types count as scalars.
+// addMessage adds an Istio message, such as networking.HTTPRetry, and returns
+// its name. Well-known types count as scalars.
 func (a apiSchema) addMessage(d protoreflect.MessageDescriptor) string {
 	if d == nil || !strings.HasPrefix(string(d.FullName()), "istio.") {
 		return ""
 	}
 	parts := strings.Split(string(d.FullName()), ".")
-	name := strings.Join(slices.Delete(parts, 2, 3)[1:], ".") // Drop "istio" and the version.
+	name := strings.Join(slices.Delete(parts, 2, 3)[1:], ".") // drop "istio" and the version
 	if a[name] == nil {
 		a[name] = map[string]string{}
 		for i := range d.Fields().Len() {
@@ -65,7 +66,7 @@ func (a apiSchema) addMessage(d protoreflect.MessageDescriptor) string {
 	return name
 }
 
-// mapOf precedes the message of a field that is a map.
+// mapPrefix precedes the message name of a field that is a map.
 const mapPrefix = "map of "
 
 // addStruct is like addMessage for a Gateway API type.
@@ -88,7 +89,8 @@ func (a apiSchema) addStruct(t reflect.Type) string {
 	return name
 }
 
-// collect adds the fields that a YAML value of the given message sets to found.
+// collectSetFields adds the fields that are set in value, a YAML value of the
+// given message, to found.
 func (a apiSchema) collectSetFields(message string, value any, found map[string]bool) {
 	switch v := value.(type) {
 	case []any:

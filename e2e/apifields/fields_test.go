@@ -12,14 +12,14 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// A row is one line of testdata/fields.txt.
+// A fieldRow is one line of testdata/fields.txt.
 type fieldRow struct {
 	line        int
 	class, text string
 }
 
-// TestEveryFieldIsClassified fails for a field without a row, for a row without a
-// field, and for a row whose test does not set the field.
+// TestEveryFieldIsClassified fails for a field without a row, for a row without
+// a field, and for a row whose test does not set the field.
 func TestEveryFieldIsClassified(t *testing.T) {
 	a, kinds := loadAPI()
 	table := readFieldTable(t)
@@ -46,7 +46,7 @@ func TestEveryFieldIsClassified(t *testing.T) {
 			case "test":
 				checkTestMentions(t, r, name)
 			case "unreachable", "unsupported", "untested":
-				continue // The reason also applies to the nested fields.
+				continue // the reason also covers nested fields
 			}
 			visit(a[message][name])
 		}
@@ -86,7 +86,8 @@ func readFieldTable(t *testing.T) map[string]fieldRow {
 
 var (
 	sectionLineRegexp = regexp.MustCompile(`(?m)^-- `)
-	// placeholder matches what the fixture runner replaces with certificates and keys.
+	// placeholderRegexp matches the placeholders that the fixture runner
+	// replaces with certificates and keys.
 	placeholderRegexp = regexp.MustCompile(`\{[A-Za-z][A-Za-z0-9 _-]*\}`)
 )
 
@@ -113,8 +114,9 @@ func fieldsOfFixture(t *testing.T, a apiSchema, kinds specMessages, name string)
 	return found
 }
 
-// checkTestMentions checks a row that names a file, relative to the repository's
-// root. The file must contain the field's name, or the text after the path.
+// checkTestMentions checks a row that names a file, relative to the
+// repository's root. The file must contain the field's name, or the text after
+// the path.
 func checkTestMentions(t *testing.T, r fieldRow, field string) {
 	path, text, ok := strings.Cut(r.text, " ")
 	if !ok {

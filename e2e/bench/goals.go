@@ -1,7 +1,9 @@
 package bench
 
-// Goals are what the data path is on its way to. The report shows them, and nothing fails while they are not reached: that the way does not lead
-// back is for [Targets] to see to. docs/contributing/performance.md says what holds each.
+// Goals returns the long-term performance aims of the data path. The report
+// shows them, but a missed goal does not fail the check; [Targets] guards
+// against regressions. docs/contributing/performance.md explains the gap to
+// each goal.
 func Goals() []Target {
 	return []Target{
 		cpuRatioTarget("CPU per request, 100 concurrent requests", "2x50", 1.0/15),
@@ -14,7 +16,9 @@ func Goals() []Target {
 	}
 }
 
-// overFloor is how much more a request costs than the same bytes in the same tunnels as TCP. Machines that differ distort it little.
+// httpOverheadTarget returns a target for the CPU time per HTTP request in row,
+// relative to the row named floor, which sends the same bytes through the same
+// tunnels as plain TCP. The ratio varies little between machines.
 func httpOverheadTarget(what, row, floor string, limit float64) Target {
 	of := func(subject string) func(summaryLookup) (float64, bool) {
 		return func(f summaryLookup) (float64, bool) {

@@ -11,16 +11,19 @@ import (
 	"strings"
 )
 
-// Growth is what something costs at a hundredth, a tenth and all of a size that is ten times what clusters usually have. Benchmarks in the packages concerned measure
-// it, in processor time where they say so and else in time, of which the least of several runs counts.
+// Growth records the cost of an operation at 1%, 10% and 100% of a size that is
+// ten times that of a typical cluster. The costs are measured by Go benchmarks
+// in the affected packages, as CPU time if the benchmark reports it and as
+// wall-clock time otherwise. The lowest result of several runs is used.
 type Growth struct {
 	Description string     `json:"what"`
-	Unit        string     `json:"unit"` // of Cost, as in Go's benchmarks
+	Unit        string     `json:"unit"` // unit of Cost, as in Go benchmarks
 	Sizes       [3]int     `json:"sizes"`
 	Cost        [3]float64 `json:"cost"`
 }
 
-// growthLine is one of the table's: a benchmark with a size at the end of the names of its parts.
+// A growthBenchmark describes one line of the growth table. It names a Go
+// benchmark whose sub-benchmark names end in the input size.
 type growthBenchmark struct {
 	description, pkg, benchmark, unit string
 }
@@ -53,16 +56,20 @@ func growthBenchmarks() []growthBenchmark {
 	}
 }
 
-// worstGrowth is how many times faster than the size a cost may grow from a tenth of it on. What no longer fits into the processor's caches costs twice to three times as much for
-// that alone; what grows by the square has 10.
+// maxGrowthFactor is the highest acceptable value of [Growth.Factor]. Data that
+// no longer fits in the CPU caches costs two to three times as much for that
+// reason alone, whereas quadratic growth has a factor of 10.
 const maxGrowthFactor = 3
 
-// Factor is how much faster than the size the cost grows in the last step: 1 is as fast, 0.1 not at all.
+// Factor returns the increase in cost between the two largest sizes, divided by
+// the increase in size. A factor of 1 is linear growth, and 0.1 is constant
+// cost.
 func (g *Growth) Factor() float64 {
 	return ratio(g.Cost[2], g.Cost[1]) / (float64(g.Sizes[2]) / float64(g.Sizes[1]))
 }
 
-// MeasureGrowth runs the benchmarks of the module in root.
+// MeasureGrowth runs the growth benchmarks of the module in the directory root
+// and returns their results.
 func MeasureGrowth(ctx context.Context, root string) ([]Growth, error) {
 	var out []Growth
 	var packages, names []string
@@ -75,7 +82,7 @@ func MeasureGrowth(ctx context.Context, root string) ([]Growth, error) {
 	args := append([]string{
 		"test", "-run=^$", "-benchtime=50ms", "-count=2", "-p=1", "-bench=^(" + strings.Join(names, "|") + ")$",
 	}, slices.Compact(packages)...)
-	cmd := exec.CommandContext(ctx, "go", args...) //nolint:gosec // our own packages
+	cmd := exec.CommandContext(ctx, "go", args...) // fixed package list
 	cmd.Dir = root
 	text, err := cmd.CombinedOutput()
 	if err != nil {
@@ -94,7 +101,8 @@ func MeasureGrowth(ctx context.Context, root string) ([]Growth, error) {
 var benchmarkLineRegexp = regexp.MustCompile(
 	`(?m)^(Benchmark\S+)/(\d+)(?:-\d+)?\s+\d+\s+(.*)$`) //nolint:gochecknoglobals // constant
 
-// read finds the line's figures in what the benchmarks have printed.
+// parseOutput extracts the results of l from the output of go test -bench. It
+// uses the lowest cost reported for each size.
 func (l growthBenchmark) parseOutput(text []byte) (Growth, error) {
 	g := Growth{Description: l.description, Unit: l.unit}
 	cost := map[int]float64{}
@@ -130,7 +138,8 @@ func (l growthBenchmark) parseOutput(text []byte) (Growth, error) {
 	return g, nil
 }
 
-// checkGrowth returns in sentences what grows faster than its size.
+// checkGrowth returns a message for each cost whose growth factor exceeds
+// maxGrowthFactor.
 func (r *Report) checkGrowth() []string {
 	var bad []string
 	for _, g := range r.Growth {
@@ -143,7 +152,7 @@ func (r *Report) checkGrowth() []string {
 	return bad
 }
 
-// figure writes a cost in the unit that suits it.
+// formatCost formats g.Cost[i] in a suitable unit.
 func (g *Growth) formatCost(i int) string {
 	v := g.Cost[i]
 	switch g.Unit {
@@ -167,7 +176,7 @@ func (g *Growth) formatCost(i int) string {
 	return fmt.Sprintf("%.3g ms", v/1e6)
 }
 
-// writeGrowth writes the table.
+// writeGrowth prints the growth table as Markdown using p.
 func (r *Report) writeGrowth(p func(string, ...any)) {
 	if len(r.Growth) == 0 {
 		return

@@ -15,7 +15,8 @@ BenchmarkPickByWeight/random/10000  	    1	  5050 ns/op
 PASS
 `
 
-// The figures are those that Go's benchmarks print, the least of each size, and what grows by the square is named.
+// TestGrowth verifies that the lowest cost for each size is parsed from Go
+// benchmark output, and that quadratic growth fails the check.
 func TestGrowth(t *testing.T) {
 	l := growthBenchmark{"endpoints: a pick", "./waypoint/cluster", "BenchmarkPickByWeight/random", "ns/op"}
 	g, err := l.parseOutput([]byte(benchmarkOutput))

@@ -19,23 +19,29 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
-// Lab is where measurements are taken: identities and loopback addresses of this process's own.
+// A Lab is the environment for measurements. It holds the identities and the
+// loopback addresses that belong to this process.
 type Lab struct {
-	// Warm and Window are how long load runs before and in a measurement.
+	// Warmup is how long the load runs before a measurement, and Window is the
+	// duration of the measurement.
 	Warmup, Window time.Duration
-	// ProxyCPUs are the processors of the proxies; empty: all.
+	// ProxyCPUs lists the CPUs that the proxy is pinned to. If it is empty, the
+	// proxy may use all CPUs.
 	ProxyCPUs []int
-	// Profiles is the directory for profiles of subjects that have them: CPU in the window, heap at its end. It costs them
-	// something. Empty: none.
+	// ProfileDir is the directory for the profiles of proxies that support
+	// profiling: a CPU profile of the measurement window and a heap profile
+	// taken at its end. Profiling adds overhead to the proxy. If ProfileDir is
+	// empty, no profiles are taken.
 	ProfileDir string
 
 	ca                    *testmesh.CA
 	client, pod, waypoint *testmesh.Identity
-	deniedClient          *testmesh.Identity // whom a policy with Principal refuses
+	deniedClient          *testmesh.Identity // denied when MatchPrincipal is set
 	hostAddr              func(host byte) netip.Addr
 }
 
-// NewLab makes a lab.
+// NewLab returns a Lab with a new CA, a warm-up of one second and a window of
+// three seconds.
 func NewLab() (*Lab, error) {
 	ca, err := testmesh.NewCA()
 	if err != nil {
@@ -49,60 +55,77 @@ func NewLab() (*Lab, error) {
 			return nil, err
 		}
 	}
-	// All of 127.0.0.0/8 is loopback on Linux. A network of our own lets several labs run on one machine.
+	// All of 127.0.0.0/8 is loopback on Linux. Deriving a subnet from the
+	// process ID lets several labs run on one machine.
 	pid := os.Getpid()
 	l.hostAddr = func(host byte) netip.Addr {
 		return netip.AddrFrom4([4]byte{127, 64 | byte(pid>>8&63), byte(pid), host})
-	} //nolint:gosec // truncated on purpose
+	} // truncation is intended
 	return l, nil
 }
 
-// Sample is one measurement. Figures that a row does not have are 0.
+// A Sample is one measurement of one row with one proxy. Fields that do not
+// apply to the row are zero.
 type Sample struct {
 	Row       string    `json:"row"`
 	Subject   string    `json:"subject"`
 	Round     int       `json:"round"`
 	StartTime time.Time `json:"at"`
 
-	Requests         uint64  `json:"requests,omitempty"`
-	Seconds          float64 `json:"seconds,omitempty"`
-	RequestsPerSec   float64 `json:"requests_per_second,omitempty"`
-	CPUMicrosPerReq  float64 `json:"cpu_us_per_request,omitempty"` // user and system time of the proxy
-	P50Micros        float64 `json:"p50_us,omitempty"`
-	P99Micros        float64 `json:"p99_us,omitempty"`
-	P999Micros       float64 `json:"p999_us,omitempty"`
-	GeneratorLateP99 float64 `json:"generator_late_p99_us,omitempty"` // open loop: the part of the latency that is not the proxy's
+	Requests        uint64  `json:"requests,omitempty"`
+	Seconds         float64 `json:"seconds,omitempty"`
+	RequestsPerSec  float64 `json:"requests_per_second,omitempty"`
+	CPUMicrosPerReq float64 `json:"cpu_us_per_request,omitempty"` // proxy user and system time
+	P50Micros       float64 `json:"p50_us,omitempty"`
+	P99Micros       float64 `json:"p99_us,omitempty"`
+	P999Micros      float64 `json:"p999_us,omitempty"`
+	// GeneratorLateP99 is the part of the open-loop latency that the load
+	// generator causes, in microseconds.
+	GeneratorLateP99 float64 `json:"generator_late_p99_us,omitempty"`
 
-	GigabitsPerSecond    float64 `json:"gbps,omitempty"` // of bodies
+	GigabitsPerSecond    float64 `json:"gbps,omitempty"` // body throughput
 	CPUMicrosPerMegabyte float64 `json:"cpu_us_per_mb,omitempty"`
 
-	AllocsPerReq float64 `json:"allocs_per_request,omitempty"` // of proxies that tell
-	// Scaling is the throughput on two cores to that on one.
+	AllocsPerReq float64 `json:"allocs_per_request,omitempty"` // if the proxy reports allocations
+	// TwoCoreSpeedup is the throughput on two cores divided by the throughput
+	// on one.
 	TwoCoreSpeedup float64 `json:"scaling,omitempty"`
 
-	// FarSeconds is how long a body takes over a distance, and DirectSeconds how long without a proxy between client and pod.
+	// TransferSeconds is the time to transfer a body through the proxy over a
+	// high-latency link. DirectTransferSeconds is the time for the same
+	// transfer without a proxy between the client and the pod.
 	TransferSeconds       float64 `json:"far_s,omitempty"`
 	DirectTransferSeconds float64 `json:"far_direct_s,omitempty"`
 
-	ReadySeconds         float64 `json:"ready_s,omitempty"`            // from the process's start until it is ready
-	ReadyCPUSeconds      float64 `json:"ready_cpu_s,omitempty"`        // of the proxy until then
-	EndpointChangeMillis float64 `json:"endpoint_change_ms,omitempty"` // from the push of a changed endpoint until it is in force
-	ServiceAddMillis     float64 `json:"service_added_ms,omitempty"`   // from the push of a new service until it answers
+	// From process start until ready.
+	ReadySeconds    float64 `json:"ready_s,omitempty"`
+	ReadyCPUSeconds float64 `json:"ready_cpu_s,omitempty"` // proxy CPU time until ready
+	// From endpoint push until applied.
+	EndpointChangeMillis float64 `json:"endpoint_change_ms,omitempty"`
+	// From service push to first response.
+	ServiceAddMillis float64 `json:"service_added_ms,omitempty"`
 
-	ProxyCPUPercent float64 `json:"proxy_percent,omitempty"` // of one processor, by the proxy
-	LoadCPUPercent  float64 `json:"load_percent,omitempty"`  // of one processor, by load and backend
-	OtherCPUPercent float64 `json:"other_percent,omitempty"` // of the proxy's processors, by neither: the machine's noise
+	ProxyCPUPercent float64 `json:"proxy_percent,omitempty"` // proxy usage, in percent of one CPU
+	// LoadCPUPercent is the usage of the load generator and the backend, in
+	// percent of one CPU.
+	LoadCPUPercent float64 `json:"load_percent,omitempty"`
+	// OtherCPUPercent is the usage of the proxy's CPUs by unrelated processes.
+	// It indicates how noisy the machine is.
+	OtherCPUPercent float64 `json:"other_percent,omitempty"`
 
-	Memory              proxyproc.Memory `json:"memory"`
-	UpstreamConnections int64            `json:"upstream_connections"` // HBONE connections to the pod, since the start
-	UpstreamTunnels     int64            `json:"upstream_tunnels"`     // CONNECTs that the pod answered, since the start
+	Memory proxyproc.Memory `json:"memory"`
+	// Total HBONE connections to the pod.
+	UpstreamConnections int64 `json:"upstream_connections"`
+	// Total CONNECTs that the pod accepted.
+	UpstreamTunnels int64 `json:"upstream_tunnels"`
 }
 
-// session is one measurement under way.
+// A measurement holds the state of one row that is being run against one proxy
+// process.
 type measurement struct {
 	lab            *Lab
-	cpus           []int // of the proxy; empty: all
-	sharesLoadCPUs bool  // some of them are the load's too
+	cpus           []int // the proxy's CPUs; empty means all
+	sharesLoadCPUs bool  // the load also runs on some of cpus
 	proxy          proxyproc.Proxy
 	target         load.Target
 	request        *load.Request
@@ -110,7 +133,7 @@ type measurement struct {
 	sample         *Sample
 
 	startUsage, endUsage resourceUsage
-	err                  error // of reading usage
+	err                  error // errors from readUsage
 	profiling            sync.WaitGroup
 }
 
@@ -119,8 +142,9 @@ type resourceUsage struct {
 	allocs                     uint64
 }
 
-// Measure starts a proxy, checks that it answers as it should, and runs the row. A row that cannot be measured here, or with
-// this subject, gives a *LeftOut.
+// Measure starts a proxy of kind s, checks that it responds correctly, and runs
+// row against it. It returns a [*SkipError] if the row cannot be measured on
+// this machine or with s.
 func (l *Lab) Measure(ctx context.Context, s proxyproc.Subject, row Row) (*Sample, error) {
 	if row.measure != nil {
 		return row.measure(ctx, l, s, row)
@@ -128,7 +152,8 @@ func (l *Lab) Measure(ctx context.Context, s proxyproc.Subject, row Row) (*Sampl
 	return l.measureOnCPUs(ctx, s, row, l.ProxyCPUs, false)
 }
 
-// measure runs a row with the proxy on these processors; shared: some of them are the load's too.
+// measureOnCPUs runs row with the proxy pinned to cpus. If shared is true, the
+// load generator also runs on some of those CPUs.
 func (l *Lab) measureOnCPUs(
 	ctx context.Context, s proxyproc.Subject, row Row, cpus []int, shared bool,
 ) (sample *Sample, err error) {
@@ -187,7 +212,9 @@ func (l *Lab) measureOnCPUs(
 		}
 	}()
 	if shared {
-		// What a request waits for the load is not the proxy's. Without the right to this the figure is worse than it should be.
+		// Raise the load generator's priority, so that the time it waits for a
+		// CPU is not attributed to the proxy. Without permission to do so, the
+		// result is worse than it should be.
 		_ = proxyproc.SetHighPriority(true)
 		defer func() { _ = proxyproc.SetHighPriority(false) }()
 	}
@@ -200,7 +227,7 @@ func (l *Lab) measureOnCPUs(
 		return nil, errors.Join(fmt.Errorf("%s does not answer as it should: %w\n%s", s.Name, err, proxy.Log()),
 			sinks.stdoutError())
 	}
-	runtime.GC() // the set-up's garbage is not the load's
+	runtime.GC() // collect setup garbage before the run
 	err = row.run(ctx, se)
 	se.profiling.Wait()
 	if err != nil {
@@ -226,12 +253,13 @@ func (s *measurement) window() load.Window {
 	}
 }
 
-// profile fetches a profile in the background.
+// startProfile fetches and saves a profile of the proxy in the background.
 func (s *measurement) startProfile(kind string, length time.Duration) {
 	s.profiling.Go(func() { s.lab.saveProfile(s.proxy, s.sample, kind, length) })
 }
 
-// profile fetches a profile, if that is wanted and can be had.
+// saveProfile fetches a profile from proxy and writes it to l.ProfileDir. It
+// does nothing if ProfileDir is empty or the proxy does not support profiling.
 func (l *Lab) saveProfile(proxy proxyproc.Proxy, sample *Sample, kind string, length time.Duration) {
 	p, ok := proxy.(proxyproc.Profiler)
 	if !ok || l.ProfileDir == "" {
@@ -240,7 +268,7 @@ func (l *Lab) saveProfile(proxy proxyproc.Proxy, sample *Sample, kind string, le
 	name := filepath.Join(l.ProfileDir, sample.Subject+"-"+sample.Row+"."+kind+".pprof")
 	text, err := p.Profile(kind, length)
 	if err == nil {
-		err = os.WriteFile(name, text, 0o644) //nolint:gosec // nothing secret
+		err = os.WriteFile(name, text, 0o644) // not sensitive
 	}
 	if err != nil {
 		slog.Warn("no profile", "kind", kind, "error", err)
@@ -250,7 +278,8 @@ func (l *Lab) saveProfile(proxy proxyproc.Proxy, sample *Sample, kind string, le
 func (s *measurement) readUsage() (u resourceUsage) {
 	var errs [4]error
 	u.proxyCPU, errs[0] = proxyproc.CPUTime(s.proxy.PID())
-	u.loadCPU, errs[1] = proxyproc.CPUTimeWithChildren(os.Getpid()) // a program that makes the load, too
+	// Includes external load generators.
+	u.loadCPU, errs[1] = proxyproc.CPUTimeWithChildren(os.Getpid())
 	u.busyCPU, errs[2] = proxyproc.BusyTime(s.cpus)
 	if a, ok := s.proxy.(proxyproc.AllocationCounter); ok {
 		u.allocs, errs[3] = a.Allocations()
@@ -261,7 +290,8 @@ func (s *measurement) readUsage() (u resourceUsage) {
 
 var errNoResponses = errors.New("not one request was answered in time")
 
-// take fills the sample from a run.
+// recordResult fills in the sample from the load result r. It returns err if
+// that is non-nil, and errNoResponses if no request completed.
 func (s *measurement) recordResult(r *load.Result, err error) error {
 	if err != nil {
 		return err
@@ -282,7 +312,7 @@ func (s *measurement) recordResult(r *load.Result, err error) error {
 	}
 	o.AllocsPerReq = float64(s.endUsage.allocs-s.startUsage.allocs) / float64(r.Requests)
 	o.ProxyCPUPercent, o.LoadCPUPercent = percent(proxy), percent(s.endUsage.loadCPU-s.startUsage.loadCPU)
-	if len(s.cpus) > 0 { // else the load is among the others
+	if len(s.cpus) > 0 { // otherwise the load would count as noise
 		o.OtherCPUPercent = percent(s.endUsage.busyCPU-s.startUsage.busyCPU) - o.ProxyCPUPercent
 		if s.sharesLoadCPUs {
 			o.OtherCPUPercent -= o.LoadCPUPercent

@@ -13,7 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
-// Every kind of load works with a real Envoy and gives the figures that its row has; how large they are is no matter here.
+// TestRowsWithEnvoy verifies that every kind of load runs against a real Envoy
+// and fills in the expected sample fields. It does not check the values.
 func TestRowsWithEnvoy(t *testing.T) {
 	lab, err := NewLab()
 	if err != nil {

@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// Machine says where and with what a report was made.
+// Machine describes the hardware and the software versions that produced a
+// report.
 type Machine struct {
 	StartTime    time.Time `json:"at"`
 	CPUModel     string    `json:"processor"`
@@ -17,14 +18,17 @@ type Machine struct {
 	Kernel       string    `json:"kernel"`
 	GoVersion    string    `json:"go"`
 	EnvoyVersion string    `json:"envoy"`
-	LoadAverage  string    `json:"load_average"` // when it began: others that run disturb
+	// LoadAverage is the system load at the start of the run. Other processes
+	// distort the results.
+	LoadAverage string `json:"load_average"`
 }
 
-// ThisMachine describes the machine; what cannot be found out is empty.
+// ThisMachine describes the current machine. Fields that cannot be determined
+// are left empty.
 func ThisMachine() Machine {
 	m := Machine{StartTime: time.Now().UTC(), CPUs: runtime.NumCPU(), GoVersion: runtime.Version()}
 	read := func(path string) string {
-		text, err := os.ReadFile(path) //nolint:gosec // of /proc
+		text, err := os.ReadFile(path) // fixed paths in /proc
 		if err != nil {
 			return ""
 		}

@@ -7,7 +7,8 @@ import (
 	"strings"
 )
 
-// Write writes the report for people, BENCHMARKS.md; command is what made it.
+// Write writes the report to w as Markdown, in the form of BENCHMARKS.md. The
+// report names command as the command that generated it.
 func (r *Report) Write(w io.Writer, rows []Row, command string) error {
 	var b strings.Builder
 	p := func(format string, args ...any) { fmt.Fprintf(&b, format, args...) }
@@ -49,7 +50,7 @@ a stock build, so it does not run Istio's metrics and peer metadata filters. gow
 	return err
 }
 
-// writeOutcomes writes a line for each of the targets.
+// writeOutcomes prints one Markdown table row for each of targets.
 func (r *Report) writeOutcomes(p func(string, ...any), targets []Target) {
 	for _, o := range r.Outcomes(targets) {
 		measured, envoy, result := "not measured in this run", "", ""
@@ -70,7 +71,8 @@ func (r *Report) writeOutcomes(p func(string, ...any), targets []Target) {
 	}
 }
 
-// rounds says how many there were: rows of missed targets have more than the others.
+// formatRounds returns the number of rounds that were run. The result is a
+// range if rows with missed targets were given extra rounds.
 func (r *Report) formatRounds() string {
 	least, most := 0, 0
 	for i, s := range r.Summary {
@@ -84,13 +86,14 @@ func (r *Report) formatRounds() string {
 	return fmt.Sprintf("%d to %d", least, most)
 }
 
-// column is a figure of a row's table; columns that no subject has a figure for are left out.
+// A reportColumn is one column of a scenario's result table. A column is
+// omitted if no proxy has a value for it.
 type reportColumn struct {
 	name  string
 	value func(*Summary) string
 }
 
-var reportColumns = []reportColumn{ //nolint:gochecknoglobals // a table
+var reportColumns = []reportColumn{ //nolint:gochecknoglobals // read-only table
 	{"CPU per request", func(s *Summary) string {
 		return withRatio(formatOrDash("%.1f µs", s.Median.CPUMicrosPerReq), s.CPURatio)
 	}},

@@ -6,34 +6,37 @@ import (
 	"time"
 )
 
-// Report is all that a run has to say; it is what is kept as JSON.
+// A Report holds all results of a run. It is saved as JSON.
 type Report struct {
 	Machine   Machine   `json:"machine"`
 	Subjects  []string  `json:"subjects"`
-	Reference string    `json:"reference"` // the subject that ratios are to
+	Reference string    `json:"reference"` // the subject that ratios refer to
 	Samples   []*Sample `json:"samples"`
 	Summary   []Summary `json:"summary"`
 	Growth    []Growth  `json:"growth,omitempty"`
-	// LeftOut are the rows that were asked for and could not be measured, with the reason.
+	// Skipped lists the requested rows that could not be measured, each with
+	// its reason.
 	Skipped []*SkipError `json:"left_out,omitempty"`
 }
 
-// Summary is one row of one subject: the medians of its rounds, and of the ratios to the reference. A ratio is of two measurements
-// of one round, that is taken one after the other: a machine whose speed changes from minute to minute changes both.
+// A Summary holds the results of one row for one proxy: the medians of its
+// rounds, and the medians of its per-round ratios to the reference proxy. Each
+// ratio compares two consecutive measurements from the same round, so a machine
+// whose speed changes from minute to minute affects both alike.
 type Summary struct {
 	Row         string  `json:"row"`
 	Subject     string  `json:"subject"`
 	Rounds      int     `json:"rounds"`
 	Median      Sample  `json:"median"`
-	CPURatio    float64 `json:"cpu_ratio,omitempty"` // below 1: costs less than the reference
+	CPURatio    float64 `json:"cpu_ratio,omitempty"` // below 1 is cheaper than the reference
 	RateRatio   float64 `json:"rate_ratio,omitempty"`
 	P99Ratio    float64 `json:"p99_ratio,omitempty"`
-	MemoryRatio float64 `json:"memory_ratio,omitempty"` // of the resident memory, or of its peak in downloads
+	MemoryRatio float64 `json:"memory_ratio,omitempty"` // resident memory, or peak for downloads
 
 	samples []*Sample
 }
 
-// Rounds is how often a row of a subject has been measured.
+// Rounds returns the number of samples that r holds for row and subject.
 func (r *Report) Rounds(row, subject string) int {
 	n := 0
 	for _, s := range r.Samples {
@@ -44,7 +47,7 @@ func (r *Report) Rounds(row, subject string) int {
 	return n
 }
 
-// Summarise fills Summary from Samples.
+// Summarize computes r.Summary from r.Samples.
 func (r *Report) Summarize() {
 	r.Summary = nil
 	type key struct{ row, subject string }
@@ -78,7 +81,8 @@ func (r *Report) Summarize() {
 	}
 }
 
-// paired is the median over the rounds of what f makes of two measurements of one round; 0 if there is no such round.
+// pairedMedian applies f to the samples of a and b from each round and returns
+// the median of the results. It returns 0 if no round has both samples.
 func pairedMedian(a, b []*Sample, f func(a, b *Sample) float64) float64 {
 	var all []float64
 	for i := range min(len(a), len(b)) {
@@ -97,7 +101,9 @@ func ratio(a, b float64) float64 {
 	return a / b
 }
 
-// memoryFigure is the peak where bodies were moved, since what counts there is what happened meanwhile.
+// reportedMemory returns the memory usage to report for s, in bytes. This is
+// the peak if the row transferred bodies, because usage during the transfer
+// matters there, and the resident memory otherwise.
 func reportedMemory(s *Sample) int64 {
 	if s.GigabitsPerSecond > 0 {
 		return s.Memory.Peak
@@ -105,8 +111,9 @@ func reportedMemory(s *Sample) int64 {
 	return s.Memory.Resident
 }
 
-// medianOf takes the median of each figure by itself. Which figures there are, the type knows: one that is added to Sample is not
-// forgotten here.
+// medianSample returns a sample in which each numeric field is the median of
+// that field in g. It uses reflection, so a field added to Sample is included
+// automatically.
 func medianSample(g []*Sample) Sample {
 	m := Sample{Row: g[0].Row, Subject: g[0].Subject, StartTime: g[0].StartTime}
 	values := make([]reflect.Value, len(g))
@@ -138,12 +145,13 @@ func setFieldMedians(out reflect.Value, from []reflect.Value) {
 			if f.Type() != reflect.TypeFor[time.Time]() {
 				setFieldMedians(f, fields(i))
 			}
-		default: // names
+		default: // strings have no median
 		}
 	}
 }
 
-// median of an even number is the mean of the two in the middle.
+// median returns the median of f applied to each element of g. For an even
+// number of elements, it is the mean of the two middle values.
 func median[T float64 | int64 | uint64](g []reflect.Value, f func(reflect.Value) T) T {
 	all := make([]T, len(g))
 	for i, v := range g {

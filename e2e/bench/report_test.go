@@ -17,7 +17,8 @@ func newSample(row, subject string, cpu, rate float64, resident int64) *Sample {
 func TestSummaryIsMedianAndRatio(t *testing.T) {
 	r := &Report{Reference: "envoy", Samples: []*Sample{
 		newSample("4x99", "envoy", 90, 10_000, 100), newSample("4x99", "waypoint", 9, 100_000, 40),
-		newSample("4x99", "envoy", 100, 11_000, 110), newSample("4x99", "waypoint", 300, 90_000, 50), // one bad round
+		// An outlier round.
+		newSample("4x99", "envoy", 100, 11_000, 110), newSample("4x99", "waypoint", 300, 90_000, 50),
 		newSample("4x99", "envoy", 110, 10_500, 120), newSample("4x99", "waypoint", 10, 105_000, 44),
 	}}
 	r.Summarize()
@@ -97,7 +98,8 @@ func TestCheckReportsMissedTargets(t *testing.T) {
 	}
 }
 
-// Every target can be measured: its rows exist, and are among those that are run without a word.
+// TestTargetsHaveRows verifies that the rows of every target and goal exist and
+// belong to the default set.
 func TestTargetsHaveRows(t *testing.T) {
 	usual, err := SelectRows("", SetUsual)
 	if err != nil {

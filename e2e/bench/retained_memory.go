@@ -10,20 +10,24 @@ import (
 )
 
 const (
-	// leavingTime is how long memory may take to be given back.
+	// memoryReleaseTimeout is how long the proxy may take to release memory.
 	memoryReleaseTimeout = time.Minute
-	// unseen is how much resident memory may differ for other reasons, in MB.
+	// memoryNoiseMB is the variation in resident memory, in MB, that is
+	// attributed to unrelated causes.
 	memoryNoiseMB = 3
 )
 
-// MeasureLeaving says how much memory stays after clients with idle tunnels have left, at most a minute later. It belongs to the table of growth.
+// MeasureRetainedMemory measures how much memory the proxy retains after
+// clients with idle tunnels disconnect. It waits up to a minute for the memory
+// to be released. The result is a line of the growth table.
 func (l *Lab) MeasureRetainedMemory(ctx context.Context, s proxyproc.Subject) (Growth, error) {
 	g := Growth{
 		Description: "idle tunnels: memory retained a minute after they close", Unit: "MB",
 		Sizes: [3]int{99, 990, 9900},
 	}
 	_, err := l.measureOnCPUs(ctx, s, Row{Name: "leaving", run: func(ctx context.Context, s *measurement) error {
-		// What the first clients take stays, as it should: the code that serves them, and its pools.
+		// Take the baseline after a first round of clients. The code and the
+		// pools that serve them stay resident by design.
 		if err := s.openAndCloseTunnels(ctx, g.Sizes[0]); err != nil {
 			return err
 		}
@@ -45,7 +49,8 @@ func (l *Lab) MeasureRetainedMemory(ctx context.Context, s proxyproc.Subject) (G
 	return g, err
 }
 
-// comeAndGo opens so many tunnels, with a request on each, lets them be idle, and closes their connections.
+// openAndCloseTunnels opens the given number of tunnels, sends one request on
+// each, leaves them idle for a while, and then closes their connections.
 func (s *measurement) openAndCloseTunnels(ctx context.Context, tunnels int) error {
 	const each = 99
 	if _, err := s.openTunnels(ctx, tunnels/each, each); err != nil {
@@ -57,7 +62,9 @@ func (s *measurement) openAndCloseTunnels(ctx context.Context, tunnels int) erro
 	return nil
 }
 
-// stays waits for memory to be given back, and returns how many MB are not.
+// waitForMemoryRelease waits up to memoryReleaseTimeout for the proxy's
+// resident memory to return to start. It returns the remaining excess in MB,
+// but never less than memoryNoiseMB.
 func (s *measurement) waitForMemoryRelease(ctx context.Context, start proxyproc.Memory) (float64, error) {
 	for end := time.Now().Add(memoryReleaseTimeout); ; time.Sleep(time.Second) {
 		m, err := proxyproc.MemoryOf(s.proxy.PID())

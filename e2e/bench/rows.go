@@ -12,34 +12,42 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
-// Row is one kind of load.
+// A Row is a benchmark scenario: a proxy configuration and the load to run
+// against it.
 type Row struct {
 	Name        string
-	Description string // for people
+	Description string // shown in the report
 	Policy      testmesh.Policy
 	Port        testmesh.Port
-	// AccessLog and Tracing: the proxy says of each request what happened, on its standard output and to a Zipkin collector.
+	// AccessLog makes the proxy log each request to its standard output.
+	// Tracing makes it send spans to a Zipkin collector.
 	AccessLog, Tracing bool
-	// Sampled is the percentage of requests that have a span; 0: all of them. Silent takes away the metrics, which are on by default.
+	// SamplePercent is the percentage of requests that are traced; zero means
+	// all. DisableMetrics turns off the metrics, which are enabled by default.
 	SamplePercent  float64
 	DisableMetrics bool
-	// Tokens: the service has a RequestAuthentication, and requests have a token.
+	// UseJWT gives the service a RequestAuthentication and adds a token to each
+	// request.
 	UseJWT bool
-	// filter is one more filter before the router; nil: there is none.
+	// addFilter, if non-nil, adds an HTTP filter before the router.
 	addFilter func(context.Context, *filterSetup) error
-	// Extra rows are in no target: they are run in full only, or by name.
+	// FullSetOnly marks a row that no target depends on. Such a row runs only
+	// in the full set or when it is selected by name.
 	FullSetOnly bool
-	// Short rows are run in CI too: their figures are ratios that hold on a noisy machine.
+	// InShortSet marks a row that also runs in CI, because its results are
+	// ratios that remain valid on a noisy machine.
 	InShortSet bool
 
-	// warm sends requests one after the other in a tunnel, and one that policy must refuse; nil: those of HTTP/1.1.
+	// warmUp sends sequential requests in a tunnel, plus a request that the
+	// policy must deny. If it is nil, warmHTTP1 is used.
 	warmUp func(*measurement, *load.Tunnel) error
 	run    func(context.Context, *measurement) error
-	// measure takes the whole measurement instead of run, for rows that need another mesh, or more than one proxy.
+	// measure, if non-nil, takes over the whole measurement. It is for rows
+	// that need a different mesh or more than one proxy process.
 	measure func(context.Context, *Lab, proxyproc.Subject, Row) (*Sample, error)
 }
 
-// Names of the rows that limits are set for.
+// Names of rows that targets refer to.
 const (
 	RowBusy         = "4x99"
 	RowIdleTunnels  = "idle-9900"
@@ -50,7 +58,7 @@ const (
 	RowTelemetryOn  = "telemetry-on-2x50"
 )
 
-// Rows returns all rows.
+// Rows returns all benchmark scenarios.
 func Rows() []Row {
 	rows := []Row{
 		{Name: "1x1", Description: "closed loop, 1 connection × 1 tunnel", run: closedLoop(1, 1)},
@@ -109,9 +117,12 @@ func Rows() []Row {
 			run: concurrentDownloads(8, 150_000_000, 25_000_000),
 		},
 	}
-	// As many at a time as in 2x50: the fewer they are, the more of the CPU is wake-ups, whose number depends on chance, and what
-	// is wanted is a difference of one microsecond. Envoy takes milliseconds for a request at 10,000, so a hundred of them more or
-	// less fall into a window; its figure is as good as that.
+	// The policy rows use the concurrency of row 2x50. With fewer concurrent
+	// requests, more of the CPU time goes to wake-ups, whose number is random,
+	// and these rows must resolve a difference of one microsecond. With 10,000
+	// policies, Envoy takes milliseconds per request, so its request count for
+	// a window varies by about a hundred. That limits the precision of Envoy's
+	// result.
 	for _, n := range []int{1, 100, 1000, 10_000} {
 		rows = append(rows, Row{
 			Name: "policies-" + strconv.Itoa(n), Description: fmt.Sprintf(
@@ -124,14 +135,15 @@ func Rows() []Row {
 		serviceRows(), jwtRows(), filterRows(), highLatencyRows())
 }
 
-// Sets of rows.
+// Names of the sets of rows that [SelectRows] accepts.
 const (
-	SetShort = "short" // what CI runs: a few minutes
-	SetUsual = "usual" // what the targets are about
-	SetFull  = "full"  // everything
+	SetShort = "short" // run in CI; takes a few minutes
+	SetUsual = "usual" // the rows that targets depend on
+	SetFull  = "full"  // all rows
 )
 
-// SelectRows returns the rows with these names (separated by commas), or for "" those of the set.
+// SelectRows returns the rows in the comma-separated list names. If names is
+// empty, it returns the rows of the named set.
 func SelectRows(names, set string) ([]Row, error) {
 	var out []Row
 	if names == "" {
@@ -161,11 +173,13 @@ func SelectRows(names, set string) ([]Row, error) {
 	return out, nil
 }
 
-// Groups puts rows together that a target compares with each other, each at the place of the first. They are to be measured one right
-// after the other for one proxy, before the next has its turn: a shared machine is another one half a minute later.
+// GroupComparedRows groups the rows that a target or goal compares with each
+// other. Each group takes the position of its first row. The caller should
+// measure a whole group with one proxy before it switches to the next proxy,
+// because the speed of a shared machine can change within half a minute.
 func GroupComparedRows(rows []Row) [][]Row {
 	var out [][]Row
-	groupIndex := map[string]int{} // of a row, or of one that it is compared with
+	groupIndex := map[string]int{} // row name to index in out
 	for _, row := range rows {
 		i, ok := groupIndex[row.Name]
 		if !ok {

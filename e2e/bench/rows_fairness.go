@@ -8,7 +8,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/bench/load"
 )
 
-// Rows that a limit is set for.
+// Names of the fairness rows that a target refers to.
 const (
 	RowSmallRequests    = "small"
 	RowStalledDownloads = "small-stalled"
@@ -19,12 +19,15 @@ const (
 	smallRequestRate    = 2000 // requests per second
 	downloadCount       = 10
 	downloadSize        = 100_000_000
-	// hugeRate is how fast a huge answer is read, in bytes per second: it lasts longer than the measurement.
+	// downloadRate is the rate at which the client reads a large response, in
+	// bytes per second. At this rate, the download outlasts the measurement.
 	downloadRate = 10_000_000
 )
 
-// fairnessRows are small requests by themselves, and the same beside huge answers on the one HBONE connection that all share, and on the
-// one between proxy and pod. The client gives credit for what has been read, as ztunnel does.
+// fairnessRows returns rows that measure small requests with and without
+// concurrent large downloads. All requests share one HBONE connection from the
+// client to the proxy, and one from the proxy to the pod. Like ztunnel, the
+// client grants flow-control credit only for data that it has read.
 func fairnessRows() []Row {
 	small := fmt.Sprintf("open loop, %d requests/s over 1 connection × %d tunnels", smallRequestRate,
 		smallRequestTunnels)
@@ -38,12 +41,14 @@ func fairnessRows() []Row {
 			run: smallRequestsDuring(
 				func(t *load.Tunnel, r *load.Request) error {
 					r.ReadRate = downloadRate
-					return t.Do(r) // it ends with its connection, before it has all
+					return t.Do(r) // cut short when the connection closes
 				})},
 	}
 }
 
-// beside measures small requests while others are under way, which huge begins.
+// smallRequestsDuring returns a run function that measures small requests while
+// large downloads are in flight. The download function starts one download. If
+// it is nil, there are no downloads.
 func smallRequestsDuring(download func(*load.Tunnel, *load.Request) error) func(context.Context, *measurement) error {
 	return func(ctx context.Context, s *measurement) error {
 		target := s.target
@@ -67,7 +72,8 @@ func smallRequestsDuring(download func(*load.Tunnel, *load.Request) error) func(
 				go func() {
 					if err := download(t,
 						s.target.Get(fmt.Sprintf("/bytes/%d", downloadSize), downloadSize)); err != nil {
-						failed <- fmt.Errorf("a huge answer: %w", err) // when the measurement is over, nobody asks
+						// Ignored after the measurement.
+						failed <- fmt.Errorf("a huge answer: %w", err)
 					}
 				}()
 			}
@@ -76,7 +82,7 @@ func smallRequestsDuring(download func(*load.Tunnel, *load.Request) error) func(
 			}
 		}
 		w := s.window()
-		w.Duration = min(w.Duration, 3*time.Second) // thousands of requests are enough for a p99
+		w.Duration = min(w.Duration, 3*time.Second) // thousands of requests suffice for a P99
 		if err := s.recordResult(load.RunOpenLoop(ctx, ts, s.request, smallRequestRate, w)); err != nil {
 			return err
 		}
@@ -89,13 +95,15 @@ func smallRequestsDuring(download func(*load.Tunnel, *load.Request) error) func(
 	}
 }
 
-// stillServed asks for little until the huge answers have filled all that they can fill. A proxy that lets them take everything has no
-// figure, because it does not answer.
+// checkNotStarved sends small requests on t for one second, while the downloads
+// fill all available buffers and windows. It returns a *SkipError if a request
+// gets no response, because a proxy that lets the downloads use the whole
+// window cannot be measured.
 func (s *measurement) checkNotStarved(t *load.Tunnel) error {
 	const filling, timeout = time.Second, 3 * time.Second
 	for end := time.Now().Add(filling); time.Now().Before(end); time.Sleep(time.Millisecond) {
 		done := make(chan error, 1)
-		go func() { done <- t.Do(s.request) }() // ends with the connection at the latest
+		go func() { done <- t.Do(s.request) }() // returns once the connection closes
 		select {
 		case err := <-done:
 			if err != nil {

@@ -11,7 +11,8 @@ import (
 	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/ext_proc/v3"
 	"google.golang.org/grpc"
 
-	// The types that the configuration names, for the control plane's reading of it.
+	// Register the types that the configuration refers to, so that the control
+	// plane can parse it.
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/buffer/v3"
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_proc/v3"
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/local_ratelimit/v3"
@@ -24,7 +25,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
-// filterRows have a filter that people add to a waypoint themselves. What it costs is the difference from 2x50.
+// filterRows returns rows that add one of the filters that users typically add
+// to a waypoint. The cost of a filter is the difference from row 2x50.
 func filterRows() []Row {
 	return []Row{
 		{
@@ -58,15 +60,16 @@ func filterRows() []Row {
 	}
 }
 
-// extension is what a row's filter may change before the proxy starts.
+// A filterSetup holds the parts of a measurement that Row.addFilter may modify
+// before the proxy starts.
 type filterSetup struct {
 	isEnvoy       bool
 	config        *testmesh.Config
 	target        load.Target
 	request       *load.Request
 	backend       *backend.Server
-	extProcAddr   netip.AddrPort // where one may listen, on any port
-	extProcServer *grpc.Server   // nil: there is none
+	extProcAddr   netip.AddrPort // listen address; port 0 until started
+	extProcServer *grpc.Server   // nil unless the row uses ext_proc
 }
 
 func (e *filterSetup) close() {
@@ -75,7 +78,8 @@ func (e *filterSetup) close() {
 	}
 }
 
-// add puts the filter before the router.
+// addFilter inserts an HTTP filter with the given config before the router.
+// kind is the filter's type name relative to envoy.extensions.filters.http.
 func (e *filterSetup) addFilter(kind string, config map[string]any) {
 	config["@type"] = "type.googleapis.com/envoy.extensions.filters.http." + kind
 	e.config.Edit = func(r *testmesh.Resources) {
@@ -97,7 +101,8 @@ end`}})
 	return nil
 }
 
-// useWasm takes the plugin of the filter's own tests: x-do is what it reads.
+// useWasm adds the plugin from the Wasm filter's test data. The plugin reads
+// the x-do request header.
 func useWasm(ctx context.Context, e *filterSetup) error {
 	root, err := proxyproc.ModuleRoot(ctx)
 	if err != nil {
@@ -114,7 +119,8 @@ func useWasm(ctx context.Context, e *filterSetup) error {
 	return nil
 }
 
-// useRateLimit sets limits that the load never reaches.
+// useRateLimit adds a rate limit filter with limits that the load never
+// reaches.
 func useRateLimit(_ context.Context, e *filterSetup) error {
 	if e.isEnvoy {
 		always := map[string]any{"default_value": map[string]any{"numerator": 100}}
@@ -139,7 +145,8 @@ func useRateLimit(_ context.Context, e *filterSetup) error {
 	return nil
 }
 
-// bodyLimit is the buffer filter's, in bytes.
+// bufferFilterLimit is the maximum request body size of the buffer filter, in
+// bytes.
 const bufferFilterLimit = 1000
 
 func useBuffer(_ context.Context, e *filterSetup) error {
@@ -148,7 +155,8 @@ func useBuffer(_ context.Context, e *filterSetup) error {
 	return nil
 }
 
-// warmBuffer also shows that the limit is in force.
+// warmBufferFilter warms up the proxy and verifies that the policy and the
+// buffer filter's size limit are enforced.
 func warmBufferFilter(s *measurement, t *load.Tunnel) error {
 	for range warmupRequestCount {
 		if err := t.Do(s.request); err != nil {
@@ -169,26 +177,27 @@ func useExtProc(ctx context.Context, e *filterSetup) error {
 	e.extProcAddr = l.Addr().(*net.TCPAddr).AddrPort()
 	e.extProcServer = grpc.NewServer()
 	servicev3.RegisterExternalProcessorServer(e.extProcServer, extProcService{})
-	go func() { _ = e.extProcServer.Serve(l) }() // ends with close
+	go func() { _ = e.extProcServer.Serve(l) }() // stopped by close
 	e.backend.RequireHeader("x-processed: yes")
 	e.addFilter("ext_proc.v3.ExternalProcessor", map[string]any{
 		"grpc_service":    map[string]any{"envoy_grpc": map[string]any{"cluster_name": "processor"}},
 		"processing_mode": map[string]any{"request_header_mode": "SEND", "response_header_mode": "SKIP"},
-		"message_timeout": "5s", // the load's processor is busy
+		"message_timeout": "5s", // the server shares the load's busy CPU
 	})
 	return nil
 }
 
-// processor adds a header to each request.
+// extProcService is an ext_proc server that adds a header to each request.
 type extProcService struct {
 	servicev3.UnimplementedExternalProcessorServer
 }
 
-// Process implements the service.
+// Process responds to each processing request with a mutation that sets the
+// x-processed header.
 func (extProcService) Process(s servicev3.ExternalProcessor_ProcessServer) error {
 	for {
 		if _, err := s.Recv(); err != nil {
-			return nil //nolint:nilerr // the proxy has had its answer
+			return nil //nolint:nilerr // the proxy closed the stream
 		}
 		resp := &servicev3.ProcessingResponse{
 			Response: &servicev3.ProcessingResponse_RequestHeaders{RequestHeaders: &servicev3.HeadersResponse{

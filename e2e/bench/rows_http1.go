@@ -10,7 +10,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
 )
 
-// tunnels opens tunnels, each with its first request done.
+// openTunnels dials conns connections, opens tunnels on them, and completes one
+// request on every tunnel. The parameter each is the number of tunnels per
+// connection.
 func (s *measurement) openTunnels(ctx context.Context, conns, each int) ([]*load.Tunnel, error) {
 	cs, err := s.dial(ctx, conns)
 	if err != nil {
@@ -61,8 +63,9 @@ func connectionChurn(atATime int) func(context.Context, *measurement) error {
 	}
 }
 
-// settle is how long tunnels are idle before the memory is read: garbage of the set-up is not what idling costs, and both
-// allocators give pages back with a delay.
+// settleTime is how long tunnels stay idle before memory usage is read. Garbage
+// from the setup is not part of the idle cost, and the allocators of both
+// proxies release pages with a delay.
 const settleTime = 5 * time.Second
 
 func idleTunnels(conns, each int) func(context.Context, *measurement) error {
@@ -82,7 +85,8 @@ func idleTunnels(conns, each int) func(context.Context, *measurement) error {
 		}
 		s.sample.Memory = m
 		s.startProfile("heap", 0)
-		// They were tunnels and not their remains: each carries one more request.
+		// Send one more request on each tunnel to prove that the tunnels were
+		// still open.
 		return load.SendOnEach(ctx, ts, s.request)
 	}
 }
@@ -99,7 +103,7 @@ func concurrentDownloads(n int, size, rate int64) func(context.Context, *measure
 		r := s.target.Get(fmt.Sprintf("/bytes/%d", size), size)
 		r.ReadRate = rate
 		w := s.window()
-		w.Duration = 2 * time.Minute // a limit, not a duration
+		w.Duration = 2 * time.Minute // used as a timeout
 		if err := s.recordResult(load.RunOnce(ctx, ts, r, w)); err != nil {
 			return err
 		}
@@ -144,11 +148,13 @@ func uploadLoop(conns, each int, size int64) func(context.Context, *measurement)
 	}
 }
 
-// bytes adds the figures by volume, for bodies of so many bytes.
+// recordThroughput adds the throughput and the CPU time per megabyte to the
+// sample, for bodies of size bytes.
 func (s *measurement) recordThroughput(size int64) {
 	s.sample.GigabitsPerSecond = s.sample.RequestsPerSec * float64(size) * 8 / 1e9
 	s.sample.CPUMicrosPerMegabyte = s.sample.CPUMicrosPerReq / (float64(size) / 1e6)
 }
 
-// usual is the request of all rows but the downloads.
+// defaultRequest returns the GET request that rows send unless they need a
+// special one, such as a download.
 func defaultRequest(t load.Target) *load.Request { return t.Get("/", backend.BodyLength) }

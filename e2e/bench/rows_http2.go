@@ -9,10 +9,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
-// RowGRPC is the row that a limit is set for.
+// RowGRPC is the name of the gRPC row, which a target refers to.
 const RowGRPC = "grpc"
 
-// http2Rows speak HTTP/2 inside the tunnels.
+// http2Rows returns the rows that use HTTP/2 inside the tunnels.
 func http2Rows() []Row {
 	return []Row{
 		{
@@ -30,7 +30,7 @@ func http2Rows() []Row {
 	}
 }
 
-// message makes a message for a target.
+// A messageFunc builds an HTTP/2 request for a load target.
 type messageFunc func(load.Target) *load.HTTP2Request
 
 func unaryCall(t load.Target) *load.HTTP2Request {

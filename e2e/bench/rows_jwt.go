@@ -13,7 +13,8 @@ import (
 	securityv1beta1 "istio.io/api/security/v1beta1"
 	typev1beta1 "istio.io/api/type/v1beta1"
 
-	// The type that the configuration names, for the control plane's reading of it.
+	// Register the type that the configuration refers to, so that the control
+	// plane can parse it.
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
@@ -21,7 +22,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
-// RowTokens has a RequestAuthentication, and one user.
+// RowJWT is the name of the row with a RequestAuthentication, in which every
+// request carries the same token.
 const RowJWT = "jwt-2x50"
 
 func jwtRows() []Row {
@@ -32,12 +34,13 @@ func jwtRows() []Row {
 	}}
 }
 
-// claims are those of a usual access token.
+// tokenClaims are the claims of a typical access token.
 const tokenClaims = `{"iss":"https://login.example","sub":"2f9d4c1e-8f5e-4c39-9a44-0b1c6d7e8f90","aud":["shop"],"iat":1600000000,"exp":4102444800,` +
 	`"azp":"web","scope":"openid profile email","email":"joe@shop.example","realm_access":{"roles":["user","buyer"]}}`
 
-// useTokens makes an issuer: the service's chain gets the filter that istiod makes of a RequestAuthentication with its keys, and
-// get a token of it.
+// useJWT generates a signing key and adds the filter that istiod generates for
+// a RequestAuthentication with that key to config. It also adds a token signed
+// with the key to the request get.
 func useJWT(config *testmesh.Config, get *load.Request) error {
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	if err != nil {
@@ -69,7 +72,8 @@ func useJWT(config *testmesh.Config, get *load.Request) error {
 	return nil
 }
 
-// authentication is the filter that istiod makes.
+// jwtFilter returns, as a JSON object, the JWT filter that istiod generates for
+// an issuer with the JWKS keys.
 func jwtFilter(keys string) (map[string]any, error) {
 	a, err := istio.Authenticate([]istio.RequestAuthentication{
 		{Namespace: "default", Name: "users", Spec: &securityv1beta1.RequestAuthentication{
@@ -93,7 +97,8 @@ func jwtFilter(keys string) (map[string]any, error) {
 	return filter, json.Unmarshal(text, &filter)
 }
 
-// warmTokens also shows that signatures are looked at.
+// warmJWT warms up the proxy and verifies that it rejects a token with an
+// invalid signature.
 func warmJWT(s *measurement, t *load.Tunnel) error {
 	for range warmupRequestCount {
 		if err := t.Do(s.request); err != nil {
@@ -101,7 +106,7 @@ func warmJWT(s *measurement, t *load.Tunnel) error {
 		}
 	}
 	const wantBody = "Jwt verification fails"
-	at := bytes.LastIndexByte(s.request.Raw, '.') + 10 // in the signature
+	at := bytes.LastIndexByte(s.request.Raw, '.') + 10 // an offset in the signature
 	forged := &load.Request{
 		Raw: bytes.Clone(s.request.Raw), WantStatus: 401, WantLength: int64(len(wantBody)), WantBody: []byte(wantBody),
 	}

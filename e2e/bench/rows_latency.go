@@ -10,7 +10,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
-// Rows that a limit is set for.
+// Names of the high-latency rows that targets refer to.
 const (
 	RowDistantUpload   = "far-up"
 	RowDistantDownload = "far-down"
@@ -18,12 +18,14 @@ const (
 
 const (
 	linkBodySize = 50_000_000
-	linkDelay    = 10 * time.Millisecond // one way
-	linkRate     = 125e6                 // bytes per second: 1 Gbit/s
+	linkDelay    = 10 * time.Millisecond // one-way delay
+	linkRate     = 125e6                 // bytes per second (1 Gbit/s)
 )
 
-// distanceRows have a client that is 20 ms away and back from the proxy, and for comparison just as far from the pod, with no waypoint between them. Each body
-// goes over a connection of its own, whose windows have to grow first.
+// highLatencyRows returns the rows whose client has a 20 ms round trip to the
+// proxy. For comparison, each transfer is repeated over the same link directly
+// to the pod, without a waypoint. Each body uses a new connection, whose
+// flow-control windows must grow first.
 func highLatencyRows() []Row {
 	what := fmt.Sprintf("a body of %d MB %%s over a 1 Gbit/s link with a 20 ms round trip, on a new connection",
 		linkBodySize/1_000_000)
@@ -51,13 +53,15 @@ func transferOverLink(request func(load.Target) *load.Request) func(context.Cont
 		pod, direct := s.lab.hostAddr(2), s.target
 		direct.Addr, direct.Authority = netip.AddrPortFrom(pod, testmesh.HBONEPort).String(),
 			netip.AddrPortFrom(pod, testmesh.ServicePort).String()
-		direct.TLS = s.lab.waypoint.TLSConfig(s.lab.pod.SPIFFE) // the pod's node takes connections of the waypoint only
+		// The backend accepts only the waypoint.
+		direct.TLS = s.lab.waypoint.TLSConfig(s.lab.pod.SPIFFE)
 		s.sample.DirectTransferSeconds, err = s.timeOverLink(ctx, direct, r)
 		return err
 	}
 }
 
-// far returns how long a request takes over the distance.
+// timeOverLink sends r to the target over a simulated high-latency link and
+// returns the time the request took, in seconds.
 func (s *measurement) timeOverLink(ctx context.Context, to load.Target, r *load.Request) (seconds float64, err error) {
 	link, err := load.NewLink(netip.AddrPortFrom(s.lab.hostAddr(1), 0).String(), to.Addr, linkDelay, linkRate)
 	if err != nil {

@@ -12,11 +12,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
-// costlyPolicies is a set that takes gowaypoint about 100 µs for one decision. The proxy is then what costs, even where load and
-// backend share a processor with it.
+// costlyPolicyCount is the number of path template policies for which
+// gowaypoint needs about 100 µs per decision. The proxy then dominates the CPU
+// usage, even if it shares a CPU with the load generator and the backend.
 const costlyPolicyCount = 1500
 
-// scalingRows load one HBONE connection, on one processor and on two.
+// scalingRows returns the row that loads a single HBONE connection, first with
+// the proxy on one CPU and then on two.
 func scalingRows() []Row {
 	return []Row{{
 		Name: RowScaling,
@@ -39,7 +41,9 @@ func scalingRows() []Row {
 	}}
 }
 
-// onTwo runs a row on one processor and then on two, of which one may be the load's. The sample is that of the two.
+// measureTwoCoreSpeedup runs row with the proxy on one CPU and then on two, one
+// of which may be shared with the load generator. It returns the two-CPU
+// sample, with TwoCoreSpeedup set.
 func measureTwoCoreSpeedup(ctx context.Context, l *Lab, s proxyproc.Subject, row Row) (*Sample, error) {
 	one, two, ok := l.chooseScalingCPUs()
 	if !ok {
@@ -57,7 +61,10 @@ func measureTwoCoreSpeedup(ctx context.Context, l *Lab, s proxyproc.Subject, row
 	return both, nil
 }
 
-// processors chooses one of the proxy's processors, and one more: of the proxy's, or the last of the machine that is not.
+// chooseScalingCPUs returns the CPU sets for the one-core and the two-core run.
+// The first CPU is one of the proxy's. The second is another of the proxy's or,
+// if it has no other, the machine's highest-numbered remaining CPU. ok is false
+// if there is no second CPU.
 func (l *Lab) chooseScalingCPUs() (one, two []int, ok bool) {
 	own := l.ProxyCPUs
 	if len(own) == 0 {

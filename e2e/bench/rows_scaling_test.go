@@ -17,7 +17,7 @@ func TestChooseScalingCPUs(t *testing.T) {
 	for _, c := range []struct{ own, one, two []int }{
 		{[]int{last}, []int{last}, []int{last, last - 1}},
 		{[]int{0}, []int{0}, []int{0, last}},
-		{[]int{1, 0, 2}, []int{1}, []int{1, 0}}, // the lab's own, all of them of the proxy
+		{[]int{1, 0, 2}, []int{1}, []int{1, 0}}, // both are taken from ProxyCPUs
 		{nil, []int{last}, []int{last, last - 1}},
 	} {
 		one, two, ok := (&Lab{ProxyCPUs: c.own}).chooseScalingCPUs()

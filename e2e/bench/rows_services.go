@@ -21,19 +21,28 @@ import (
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 )
 
-// serviceRows measure configuration at scale: a waypoint for so many services with one HTTP port and one pod each. Every proxy
-// gets them over delta ADS from the same kind of control plane, Envoy without what is Istio's own, and without workloads.
+// serviceRows returns the rows that measure configuration at scale. The
+// waypoint serves many services, each with one HTTP port and one pod. Every
+// proxy receives them over delta ADS from the same kind of control plane, but
+// Envoy receives neither Istio's extensions nor workloads.
 //
-//   - ready: from just before the process starts to the answer to a request for the last service;
-//   - memory: some time after that, when garbage and caches have been given back;
-//   - endpoint: from the push of one assignment, in which the last service's endpoint is another, to the first of the requests that
-//     follow one another on a tunnel which the new endpoint answers;
-//   - service: from the push that istiod makes for a new service (all clusters of services and the whole of main_internal, but not
-//     the endpoints, which the proxy asks for) to the answer to the first request for it. Before that, tunnels to it fail, and a
-//     new one is tried every two milliseconds.
+// Each row measures the following:
 //
-// The control plane serialises what it pushes before the time begins. What the network and the reading of the bytes cost is
-// in the figures.
+//   - Ready: the time from just before the process starts to the response to a
+//     request for the last service.
+//   - Memory: the usage some time later, when garbage and caches have been
+//     released.
+//   - Endpoint change: the time from the push of an assignment that moves the
+//     last service's endpoint to the first response from the new endpoint, with
+//     requests sent back to back on one tunnel.
+//   - Service addition: the time from the push that istiod makes for a new
+//     service to the first response from that service. The push contains all
+//     service clusters and all of main_internal, but not the endpoints, which
+//     the proxy subscribes to. Until the service is ready, tunnels to it fail,
+//     and a new one is tried every two milliseconds.
+//
+// The control plane serializes each push before the clock starts. The results
+// include the time to transmit and parse the push.
 func serviceRows() []Row {
 	var rows []Row
 	for _, n := range []int{1, 1000, 10_000} {
@@ -50,17 +59,22 @@ func serviceRows() []Row {
 }
 
 const (
-	endpointChangeCount = 21 // odd: the median is one of them
+	endpointChangeCount = 21 // odd, so the median is a real sample
 	addedServiceCount   = 5
-	serviceAddInterval  = time.Second // istiod waits 100 ms at least; what a change leaves to be done is not the next one's
+	// serviceAddInterval is the pause between service additions. istiod waits
+	// at least 100 ms, and the work left over from one change must not be
+	// attributed to the next.
+	serviceAddInterval = time.Second
 )
 
-// scale is one measurement of many services.
+// A scaleMeasurement holds the state of one measurement with many services.
 type scaleMeasurement struct {
 	lab          *Lab
 	resources    *testmesh.ServiceResources
 	controlPlane *testmesh.ControlPlane
-	pods         [2]netip.Addr // of services that are asked; the others' are nowhere
+	// pods holds the backend addresses of the services that receive requests.
+	// The pods of all other services do not exist.
+	pods         [2]netip.Addr
 	backends     [2]*backend.Server
 	serviceCount int
 	client       load.Target
@@ -101,7 +115,7 @@ func (l *Lab) measureServices(ctx context.Context, s proxyproc.Subject, row Row,
 		LocalAddr: &net.TCPAddr{IP: l.hostAddr(1).AsSlice()},
 	}
 
-	runtime.GC() // the set-up's garbage is not the proxy's
+	runtime.GC() // collect setup garbage before timing
 	began := time.Now()
 	proxy, err := s.Start(ctx, proxyproc.Setup{
 		Config: config, Identity: l.waypoint, RootPEM: l.ca.RootPEM, ClientAddr: l.hostAddr(1), CPUs: l.ProxyCPUs,
@@ -124,12 +138,15 @@ func (l *Lab) measureServices(ctx context.Context, s proxyproc.Subject, row Row,
 
 func logTail(s string) string { return s[max(0, len(s)-4096):] }
 
-// pod is where a service's pod is: those that are asked, the last one and those that are added, have a real one.
+// podAddr returns the pod address of service i. Only the services that receive
+// requests, which are the last one and those added later, have a running
+// backend.
 func (sc *scaleMeasurement) podAddr(i int) netip.Addr {
 	if i >= sc.serviceCount-1 {
 		return sc.pods[0]
 	}
-	return netip.AddrFrom4([4]byte{10, 128 | byte(i>>16&127), byte(i >> 8), byte(i)}) //nolint:gosec // its bytes
+	// Truncation is intended.
+	return netip.AddrFrom4([4]byte{10, 128 | byte(i>>16&127), byte(i >> 8), byte(i)})
 }
 
 func (sc *scaleMeasurement) target(i int) load.Target {
@@ -165,7 +182,7 @@ func (sc *scaleMeasurement) run(ctx context.Context, proxy proxyproc.Proxy, samp
 	if err != nil {
 		return fmt.Errorf("an endpoint that changes: %w", err)
 	}
-	var profiling sync.WaitGroup // only if profiles are wanted
+	var profiling sync.WaitGroup // idle unless profiling is enabled
 	profiling.Go(func() { sc.lab.saveProfile(proxy, sample, "profile", addedServiceCount*serviceAddInterval) })
 	service, err := sc.addServices(ctx)
 	profiling.Wait()
@@ -191,7 +208,8 @@ func medianMillis(ds []time.Duration) float64 {
 	return ds[len(ds)/2].Seconds() * 1000
 }
 
-// answers asks service i until it answers, on a connection of its own.
+// waitForService opens a new connection and sends requests to service i until
+// one succeeds or ctx is done.
 func (sc *scaleMeasurement) waitForService(ctx context.Context, i int) error {
 	t := sc.target(i)
 	c, err := load.Dial(ctx, t)
@@ -213,7 +231,7 @@ func (sc *scaleMeasurement) waitForService(ctx context.Context, i int) error {
 	}
 }
 
-// once opens a tunnel for one request.
+// doInNewTunnel opens a tunnel on c, sends r through it and closes it.
 func doInNewTunnel(c *load.Conn, r *load.Request) error {
 	t, err := c.OpenTunnel()
 	if err != nil {
@@ -222,7 +240,8 @@ func doInNewTunnel(c *load.Conn, r *load.Request) error {
 	return errors.Join(t.Do(r), t.Close())
 }
 
-// changeEndpoints moves the last service from one pod to the other, and back, again and again.
+// changeEndpoints repeatedly moves the last service between the two pods and
+// returns the time that each change took to apply.
 func (sc *scaleMeasurement) changeEndpoints(ctx context.Context) ([]time.Duration, error) {
 	last := sc.serviceCount - 1
 	t := sc.target(last)
@@ -237,7 +256,8 @@ func (sc *scaleMeasurement) changeEndpoints(ctx context.Context) ([]time.Duratio
 	}
 	get := defaultRequest(t)
 	var durations []time.Duration
-	// The first two changes are not counted: connections to the second node are made then.
+	// The first two changes are not counted, because they include connecting to
+	// the second backend.
 	for n := range endpointChangeCount + 2 {
 		to := (n + 1) % 2
 		e, err := sc.resources.Endpoints(last, sc.pods[to])
@@ -260,12 +280,13 @@ func (sc *scaleMeasurement) changeEndpoints(ctx context.Context) ([]time.Duratio
 		if n > 1 {
 			durations = append(durations, time.Since(began))
 		}
-		time.Sleep(20 * time.Millisecond) // pushes do not come one upon the other
+		time.Sleep(20 * time.Millisecond) // leave a gap between pushes
 	}
 	return durations, nil
 }
 
-// addServices adds one service after the other.
+// addServices adds services one at a time and returns, for each, the time from
+// the push to the first response.
 func (sc *scaleMeasurement) addServices(ctx context.Context) ([]time.Duration, error) {
 	var durations []time.Duration
 	for i := sc.serviceCount; i < sc.serviceCount+addedServiceCount; i++ {

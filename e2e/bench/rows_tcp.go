@@ -9,8 +9,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
-// tcpRows go through a port without HTTP. What they cost is the floor for the rows of HTTP with as many tunnels: the same bytes in the same
-// tunnels, and nobody who reads them.
+// tcpRows returns the rows that use a plain TCP port. Their cost is the lower
+// bound for the HTTP rows with the same number of tunnels, because the same
+// bytes pass through the same tunnels without being parsed.
 func tcpRows() []Row {
 	row := func(name, description string, run func(context.Context, *measurement) error) Row {
 		return Row{
@@ -47,7 +48,9 @@ func echoLoop(
 	}
 }
 
-// warmTCP also shows that another client is refused. It is let into a tunnel: Envoy decides when the first bytes have come.
+// warmTCP warms up the proxy with echo messages and verifies that an
+// unauthorized client is denied. That client may succeed in opening a tunnel,
+// because Envoy evaluates the policy only when the first bytes arrive.
 func warmTCP(s *measurement, t *load.Tunnel) error {
 	message := backend.EchoMessage()
 	for range warmupRequestCount {

@@ -12,7 +12,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
-// telemetryRows have on what is off by default, or on for one request in a hundred.
+// telemetryRows returns the rows that measure the cost of access logs, tracing
+// and metrics. By default, access logs are off and tracing samples only one
+// request in a hundred.
 func telemetryRows() []Row {
 	var rows []Row
 	for _, load := range []struct{ conns, each int }{{2, 50}, {4, 99}} {
@@ -37,14 +39,16 @@ func telemetryRows() []Row {
 		})
 }
 
-// told is what takes the proxy's words about its requests.
+// telemetrySinks holds the receivers of the proxy's access log and spans. A
+// receiver is nil if the row does not use it.
 type telemetrySinks struct {
 	lines         *sink.Lines
 	spans         *sink.Spans
-	samplePercent float64 // percent of the requests that have a span
+	samplePercent float64 // percentage of requests that are traced
 }
 
-// listen starts what a row needs, and tells the proxy of it.
+// startSinks starts the telemetry receivers that row needs and configures setup
+// to use them.
 func (l *Lab) startSinks(row Row, setup *proxyproc.Setup) (*telemetrySinks, error) {
 	var t telemetrySinks
 	var err error
@@ -76,7 +80,9 @@ func (t *telemetrySinks) close() {
 	}
 }
 
-// words is how standard output began, nil if it went to the proxy's log.
+// stdoutError returns the beginning of the proxy's standard output as an error,
+// for use in diagnostics. It returns nil if standard output went to the proxy's
+// log.
 func (t *telemetrySinks) stdoutError() error {
 	if t.lines == nil {
 		return nil
@@ -84,10 +90,14 @@ func (t *telemetrySinks) stdoutError() error {
 	return errors.New(t.lines.Prefix())
 }
 
-// patience is how long the last lines and spans may take. Proxies flush them after a second, or five.
+// flushTimeout is how long to wait for the last log lines and spans. The
+// proxies flush them after one or five seconds.
 const flushTimeout = 10 * time.Second
 
-// all waits until as much has come as there were requests. A proxy that drops more than one in a hundred has it easy.
+// waitForDelivery waits until the sinks have received the log lines and spans
+// expected for the given number of requests. It returns an error if more than
+// 1% are missing, because a proxy that drops telemetry would have an unfair
+// advantage.
 func (t *telemetrySinks) waitForDelivery(ctx context.Context, requests int64) error {
 	wait := func(what string, least int64, count func() int64) error {
 		for end := time.Now().Add(flushTimeout); count() < least; {
@@ -104,7 +114,7 @@ func (t *telemetrySinks) waitForDelivery(ctx context.Context, requests int64) er
 	}
 	if t.spans != nil {
 		least := requests - requests/100
-		if t.samplePercent < 100 { // by chance: far more than half of what is expected comes
+		if t.samplePercent < 100 { // sampling is random; require half
 			least = int64(float64(requests) * t.samplePercent / 200)
 		}
 		spans = wait("spans", least, t.spans.Count)

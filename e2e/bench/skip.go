@@ -2,7 +2,8 @@ package bench
 
 import "slices"
 
-// LeftOut is the error of a row that cannot be measured, for a reason that is no failure. The report names it.
+// A SkipError reports that a row cannot be measured, for a reason that is not a
+// failure. The report lists skipped rows.
 type SkipError struct {
 	Row     string `json:"row"`
 	Subject string `json:"subject"`
@@ -13,7 +14,8 @@ func (e *SkipError) Error() string {
 	return "row " + e.Row + " is left out for " + e.Subject + ": " + e.Reason
 }
 
-// LeaveOut notes a row that could not be measured, once for all rounds.
+// RecordSkip adds e to the report's skipped rows, unless an earlier round has
+// already added an equal error.
 func (r *Report) RecordSkip(e *SkipError) {
 	if !slices.ContainsFunc(r.Skipped, func(o *SkipError) bool { return *o == *e }) {
 		r.Skipped = append(r.Skipped, e)

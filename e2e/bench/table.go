@@ -6,10 +6,11 @@ import (
 	"text/tabwriter"
 )
 
-// Print writes the table.
+// Print writes the results to w as a plain-text table.
 func (r *Report) Print(w io.Writer) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
-	row := func(format string, args ...any) { _, _ = fmt.Fprintf(t, format+"\t\n", args...) } // Flush tells of errors
+	// Flush reports errors.
+	row := func(format string, args ...any) { _, _ = fmt.Fprintf(t, format+"\t\n", args...) }
 	row("row\tsubject\tµs/request\tratio\trequests/s\tratio\tp50 ms\tp99 ms\tratio\tp99.9 " +
 		"ms\tallocs\tGb/s\tµs/MB\tRSS MB\tanon MB\tpeak MB\tratio\tproxy %%\tload %%\tother %%\tupstream")
 	for _, s := range r.Summary {

@@ -5,27 +5,33 @@ import (
 	"slices"
 )
 
-// Target is something that the waypoint has to reach.
+// A Target is a performance requirement that the waypoint must meet.
 type Target struct {
-	Description string // for people
+	Description string // shown in the report
 	Rows        []string
-	// Unit says how figures are written; see Figure.
+	// Unit determines how values are formatted; see [Target.FormatValue].
 	Unit string
-	// Limit is what is asked for. AtLeast: more is better; else less is.
+	// Limit is the required value. It is a minimum if HigherIsBetter is true,
+	// and a maximum otherwise.
 	Limit          float64
 	HigherIsBetter bool
-	// Ratio is what is judged where machines differ: a figure to Envoy's of the same run. Targets that are none (megabytes,
-	// microseconds) hold on any machine that is not overloaded.
+	// IsRatio reports whether the value is a ratio of two measurements from the
+	// same run, usually gowaypoint's and Envoy's. Ratios are used for results
+	// that depend on the machine. Absolute targets, in megabytes or
+	// microseconds, are valid on any machine that is not overloaded.
 	IsRatio bool
-	// Unsteady targets are not judged in the short form: at 5,000 requests a second Envoy is now on this side of saturation and now
-	// on that one, and its p99 is 1 ms or 160 ms from one round to the next.
+	// Noisy targets are not enforced in a run with slack. For example, Envoy is
+	// close to saturation at 5,000 requests per second, and its P99 latency
+	// varies between 1 ms and 160 ms from round to round.
 	Noisy bool
 
-	measuredValue  func(f summaryLookup) (float64, bool)
-	referenceValue func(f summaryLookup) (float64, bool) // Envoy's figure beside it; nil: the target is a ratio, or there is none
+	measuredValue func(f summaryLookup) (float64, bool)
+	// referenceValue returns Envoy's value, for comparison. It is nil if the
+	// target is already a ratio to Envoy or if there is no such value.
+	referenceValue func(f summaryLookup) (float64, bool)
 }
 
-// Units of targets.
+// Values of [Target.Unit].
 const (
 	UnitRatio     = "×"
 	UnitMicros    = "µs"
@@ -35,10 +41,11 @@ const (
 	UnitPerReq    = "per request"
 )
 
-// Slack is how much worse than its target a figure may be in a short run, on whatever machine.
+// SlackFraction is the fraction by which a result may miss its target in a
+// short run, which may take place on any machine.
 const SlackFraction = 1.0 / 3
 
-// Targets returns them all, in the order of the table.
+// Targets returns all targets in the order in which the report lists them.
 func Targets() []Target {
 	return []Target{
 		cpuRatioTarget("CPU per request, 396 concurrent requests", "4x99", 1.0/10),
@@ -145,13 +152,14 @@ func Targets() []Target {
 	}
 }
 
-// Subjects that targets are about.
+// Names of the subjects that targets compare.
 const (
 	SubjectWaypoint = "waypoint"
 	SubjectEnvoy    = "envoy"
 )
 
-// figures returns the summary of a row of a subject; a zero one if it was not measured.
+// A summaryLookup returns the summary for a row and a subject, or the zero
+// Summary if that combination was not measured.
 type summaryLookup func(row, subject string) Summary
 
 func cpuRatioTarget(description, row string, limit float64) Target {
@@ -185,7 +193,9 @@ func extraCPU(row, than, subject string) func(summaryLookup) (float64, bool) {
 	}
 }
 
-// told2silent is what saying all costs. A stock Envoy has no Istio metrics: its figure is that of log and tracing alone.
+// telemetryOverhead returns a function that computes the subject's CPU time per
+// request with telemetry on, relative to telemetry off. A stock Envoy has no
+// Istio metrics, so its value covers only access logs and tracing.
 func telemetryOverhead(subject string) func(summaryLookup) (float64, bool) {
 	return func(f summaryLookup) (float64, bool) {
 		a, b := f(RowTelemetryOn, subject), f(RowTelemetryOff, subject)
@@ -204,7 +214,9 @@ func stalledLatencyRatio(subject string) func(summaryLookup) (float64, bool) {
 	}
 }
 
-// distance is how much longer a body takes than without a proxy. The limit leaves room for windows that grow twice, on each side of the proxy.
+// highLatencyTarget returns a target for the transfer time in row, relative to
+// the same transfer without a proxy. The limit allows for flow-control windows
+// that must grow twice, once on each side of the proxy.
 func highLatencyTarget(description, row string) Target {
 	get := func(subject string) func(summaryLookup) (float64, bool) {
 		return func(f summaryLookup) (float64, bool) {
@@ -228,16 +240,19 @@ func twoCoreSpeedup(subject string) func(summaryLookup) (float64, bool) {
 	}
 }
 
-// Outcome is a target with what was measured.
+// An Outcome is a [Target] together with its measured value.
 type Outcome struct {
 	Target
-	Measured         bool
-	Value            float64
-	Reference        float64 // 0: none
-	Met, WithinSlack bool    // Slacked: not met, but by no more than Slack
+	Measured  bool
+	Value     float64
+	Reference float64 // Envoy's value, or 0 if there is none
+	// Met reports whether the target was reached. WithinSlack reports whether
+	// it was reached or missed by at most SlackFraction.
+	Met, WithinSlack bool
 }
 
-// Outcomes judges the targets. One whose rows were not measured is not met, and says so by Measured.
+// Outcomes evaluates targets against the report. If the rows of a target were
+// not measured, both Measured and Met are false in its outcome.
 func (r *Report) Outcomes(targets []Target) []Outcome {
 	find := func(row, subject string) Summary {
 		i := slices.IndexFunc(r.Summary, func(s Summary) bool { return s.Row == row && s.Subject == subject })
@@ -251,7 +266,7 @@ func (r *Report) Outcomes(targets []Target) []Outcome {
 		o := Outcome{Target: t}
 		o.Value, o.Measured = t.measuredValue(find)
 		if t.referenceValue != nil {
-			o.Reference, _ = t.referenceValue(find) // 0 if it was not measured
+			o.Reference, _ = t.referenceValue(find) // 0 if not measured
 		}
 		if o.Measured {
 			bound := t.Limit * (1 + SlackFraction)
@@ -266,9 +281,10 @@ func (r *Report) Outcomes(targets []Target) []Outcome {
 	return out
 }
 
-// Check returns in sentences what is not reached, a figure that is missing included. With slack, figures may be worse by a third, and
-// unsteady ones do not count.
-// Only targets all of whose rows are among rows count.
+// Check returns a message for each target that is missed or has no measurement,
+// and for each cost that grows too fast. It considers only targets whose rows
+// are all in rows. If slack is true, values may miss their target by a third,
+// and noisy targets are ignored.
 func (r *Report) Check(rows []Row, slack bool) []string {
 	bad := r.checkGrowth()
 	for _, o := range r.missedOutcomes(rows, slack) {
@@ -282,7 +298,7 @@ func (r *Report) Check(rows []Row, slack bool) []string {
 	return bad
 }
 
-// Missed returns those of the rows that belong to targets which are not reached.
+// MissedRows returns the elements of rows that belong to a missed target.
 func (r *Report) MissedRows(rows []Row, slack bool) []Row {
 	missed := r.missedOutcomes(rows, slack)
 	return slices.DeleteFunc(slices.Clone(rows), func(row Row) bool {
@@ -303,7 +319,8 @@ func (r *Report) missedOutcomes(rows []Row, slack bool) []Outcome {
 	return out
 }
 
-// Asked is the limit in words.
+// FormatLimit returns the limit with its comparison operator, such as "≤ 30.0
+// MB".
 func (t Target) FormatLimit() string {
 	if t.HigherIsBetter {
 		return "≥ " + t.FormatValue(t.Limit)
@@ -311,7 +328,7 @@ func (t Target) FormatLimit() string {
 	return "≤ " + t.FormatValue(t.Limit)
 }
 
-// Figure writes a figure of the target's unit.
+// FormatValue formats v in the target's unit.
 func (t Target) FormatValue(v float64) string {
 	switch t.Unit {
 	case UnitRatio:

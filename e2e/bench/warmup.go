@@ -7,10 +7,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/bench/load"
 )
 
-// warmRequests is enough for every upstream connection's handshake and SETTINGS to be over, and for lazy set-up.
+// warmupRequestCount is enough requests to complete the handshake and the
+// SETTINGS exchange of every upstream connection, as well as any lazy
+// initialization.
 const warmupRequestCount = 200
 
-// warm is the one slow client. It also shows that policy is in force: a proxy that lets everything through has it easy.
+// warmUp opens a single tunnel and runs warmTunnel on it, or warmHTTP1 if
+// warmTunnel is nil. Warming up also verifies that the policy is enforced,
+// because a proxy that allows everything would have an unfair advantage.
 func (s *measurement) warmUp(ctx context.Context, warmTunnel func(*measurement, *load.Tunnel) error) error {
 	c, err := load.Dial(ctx, s.target)
 	if err != nil {
@@ -36,7 +40,8 @@ func warmHTTP1(s *measurement, t *load.Tunnel) error {
 	return errors.Join(t.Do(s.target.DeniedPost("/")), t.Close())
 }
 
-// warmUpload sends small uploads; a GET is what policy must refuse.
+// warmUpload warms up the proxy with small uploads and verifies that the policy
+// denies a GET.
 func warmUpload(s *measurement, t *load.Tunnel) error {
 	small := s.target.Upload(1)
 	for range warmupRequestCount {

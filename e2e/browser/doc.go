@@ -1,3 +1,4 @@
-// Package browser looks at the page of the admin port with a real browser, Debian's chromium, beside a running `waypoint demo`. It is a module of its own
-// for the library that drives the browser.
+// Package browser tests the admin UI of a running `waypoint demo` in a real
+// browser, Debian's chromium. It is a separate module because it depends on the
+// library that drives the browser.
 package browser

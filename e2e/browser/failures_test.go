@@ -14,7 +14,9 @@ import (
 	"github.com/chromedp/chromedp"
 )
 
-// trouble is a waypoint with 60 services, of which 40 fail alike and one otherwise.
+// failingServicesResponses returns the admin responses, by path, of a waypoint
+// with 60 services. 40 services fail with the same cause, and one fails with a
+// different cause.
 func failingServicesResponses(t *testing.T) map[string]string {
 	t.Helper()
 	type fields map[string]any
@@ -49,7 +51,8 @@ func failingServicesResponses(t *testing.T) map[string]string {
 		"/top": text(fields{
 			"at": at, "since": at.Add(-time.Hour), "state": "LIVE", "control": fields{"connected": true},
 			"failures": failures, "causes": fields{"no_endpoints": "the Service has no ready pods"},
-			// One that was refused has no duration, and an older waypoint has null for it.
+			// A denied request has no duration, and an older waypoint reports
+			// its durations as null.
 			"routes": []fields{
 				{
 					"service": services[59]["host"], "port": 80, "route": "default", "requests": 1, "errors": 0,
@@ -60,7 +63,9 @@ func failingServicesResponses(t *testing.T) map[string]string {
 	}
 }
 
-// Whoever is on call opens the page: each cause is one line, however many services it befalls, and the services begin on the first screen.
+// TestFailuresAreGroupedByCause verifies that the admin UI shows one line per
+// failure cause, however many services are affected, and that the service list
+// starts on the first screen.
 func TestFailuresAreGroupedByCause(t *testing.T) {
 	address := stubAdminResponses(t, startDemo(t), failingServicesResponses(t))
 	ctx, scriptErrors := startBrowser(t)
@@ -99,7 +104,9 @@ func TestFailuresAreGroupedByCause(t *testing.T) {
 	}
 }
 
-// A part that does not answer, or has less than others, is named, and takes nothing else away.
+// TestUIToleratesMissingAdminData verifies that the admin UI names an admin
+// endpoint that fails to load, and that a failed or incomplete response does
+// not break the rest of the page.
 func TestUIToleratesMissingAdminData(t *testing.T) {
 	responses := failingServicesResponses(t)
 	responses["/census"], responses["/certs"] = "", `{}`
@@ -118,7 +125,8 @@ func TestUIToleratesMissingAdminData(t *testing.T) {
 	waitForText(ctx, t, "#more-services", "No services use this waypoint.")
 }
 
-// While figures change, what somebody has selected stays selected, and the keyboard stays where it is.
+// TestRefreshKeepsSelectionAndFocus verifies that the text selection and the
+// keyboard focus are preserved while the admin UI updates its metrics.
 func TestRefreshKeepsSelectionAndFocus(t *testing.T) {
 	d := startDemo(t)
 	ctx, _ := startBrowser(t)
@@ -154,7 +162,8 @@ func evaluateScript[T any](ctx context.Context, t *testing.T, script string) T {
 	return v
 }
 
-// colours has the page shown to somebody who prefers a light or a dark one.
+// emulateColorScheme returns an action that sets the browser's preferred color
+// scheme to "light" or "dark".
 func emulateColorScheme(scheme string) chromedp.Action[chromedp.Void] {
 	return chromedp.Func(func(ctx context.Context, t *chromedp.Target) error {
 		_, err := cdp.Call(ctx, t, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{
@@ -164,7 +173,9 @@ func emulateColorScheme(scheme string) chromedp.Action[chromedp.Void] {
 	})
 }
 
-// picture writes what the window shows into the folder that PICTURES names, for people.
+// saveScreenshot writes a screenshot of the window, for manual inspection, to
+// the directory named by the PICTURES environment variable. It does nothing if
+// the variable is unset.
 func saveScreenshot(ctx context.Context, t *testing.T, name string) {
 	t.Helper()
 	dir := os.Getenv("PICTURES")
@@ -180,7 +191,9 @@ func saveScreenshot(ctx context.Context, t *testing.T, name string) {
 	}
 }
 
-// What is wrong with the waypoint itself comes before what fails behind it, with who has to act, and is not counted among the services.
+// TestWaypointProblemsAreShownSeparately verifies that the admin UI shows a
+// problem of the waypoint itself, with the action to take, and does not count
+// it as a failing service.
 func TestWaypointProblemsAreShownSeparately(t *testing.T) {
 	const refused = `{"kind":"clients_refused","reason":"clients reject the waypoint's certificate","look_at":"Check the root certificate.","error":"bad certificate","affects":"client 10.0.0.7","serves":"nobody","since":"2026-01-01T00:00:00Z"}`
 	responses := map[string]string{
@@ -202,7 +215,8 @@ func TestWaypointProblemsAreShownSeparately(t *testing.T) {
 	}
 }
 
-// The page shows how many replicas "waypoint dashboard" covers.
+// TestReplicaCoverage verifies that the admin UI shows how many replicas
+// "waypoint dashboard" covers.
 func TestReplicaCoverage(t *testing.T) {
 	address := stubAdminResponses(t, startDemo(t), map[string]string{
 		"/top": `{"state": "LIVE", "replicas": {"covered": 2, "total": 3, "missing": [{"pod": "a", "reason": "starting"}]}}`,

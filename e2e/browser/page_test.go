@@ -21,7 +21,7 @@ import (
 	"github.com/chromedp/chromedp"
 )
 
-// demo is `waypoint demo`, with the addresses that it prints.
+// demoURLs holds the URLs that a running `waypoint demo` prints at startup.
 type demoURLs struct{ trafficURL, adminURL string }
 
 func startDemo(t *testing.T, flags ...string) demoURLs {
@@ -39,8 +39,8 @@ func startDemo(t *testing.T, flags ...string) demoURLs {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		_ = cmd.Process.Signal(os.Interrupt) // it may have ended
-		_ = cmd.Wait()                       // as above
+		_ = cmd.Process.Signal(os.Interrupt) // the process may have exited
+		_ = cmd.Wait()                       // the exit status is irrelevant
 	})
 	lines := bufio.NewScanner(out)
 	address := regexp.MustCompile(`http://127\.0\.0\.1:\d+`)
@@ -60,7 +60,8 @@ func startDemo(t *testing.T, flags ...string) demoURLs {
 	return d
 }
 
-// This opens a Chromium window. The returned function lists the script errors so far.
+// startBrowser opens a Chromium window. The returned function lists the script
+// errors so far.
 func startBrowser(t *testing.T) (ctx context.Context, scriptErrors func() []string) {
 	t.Helper()
 	if _, err := exec.LookPath("chromium"); err != nil {
@@ -94,7 +95,7 @@ func startBrowser(t *testing.T) (ctx context.Context, scriptErrors func() []stri
 	}
 }
 
-// do carries out steps in the window.
+// runActions runs steps in the browser window and fails the test on an error.
 func runActions(ctx context.Context, t *testing.T, steps ...chromedp.Action[chromedp.Void]) {
 	t.Helper()
 	if err := chromedp.Do(ctx, steps...); err != nil {
@@ -102,7 +103,7 @@ func runActions(ctx context.Context, t *testing.T, steps ...chromedp.Action[chro
 	}
 }
 
-// read returns the text of a part of the page.
+// readText returns the text content of the element that matches selector.
 func readText(ctx context.Context, t *testing.T, selector chromedp.CSS) string {
 	t.Helper()
 	text, err := chromedp.Run(ctx, chromedp.TextContent(selector))
@@ -112,7 +113,8 @@ func readText(ctx context.Context, t *testing.T, selector chromedp.CSS) string {
 	return text
 }
 
-// shows waits until a part of the page has a text.
+// waitForText waits up to a minute for the element that matches selector to
+// contain text.
 func waitForText(ctx context.Context, t *testing.T, selector chromedp.CSS, text string) {
 	t.Helper()
 	got := ""
@@ -141,7 +143,9 @@ func sendRequest(t *testing.T, method, address string, headers http.Header) {
 	}
 }
 
-// Somebody opens the page, sees a request that is denied, with the reason, asks for one client's only, and finds service, endpoints and policy.
+// TestAdminUIShowsRequestsAndServices verifies that the admin UI shows a denied
+// request with its reason, filters requests by client, and lists a service with
+// its endpoints and policy.
 func TestAdminUIShowsRequestsAndServices(t *testing.T) {
 	d := startDemo(t)
 	ctx, scriptErrors := startBrowser(t)
@@ -176,7 +180,9 @@ func TestAdminUIShowsRequestsAndServices(t *testing.T) {
 	}
 }
 
-// withAnswers is the demo's admin port, of which some pages are others.
+// stubAdminResponses starts a reverse proxy for the demo's admin port and
+// returns its URL. The proxy serves the paths in responses with the given JSON
+// body, or with status 500 if the body is empty.
 func stubAdminResponses(t *testing.T, d demoURLs, responses map[string]string) (address string) {
 	t.Helper()
 	to, err := url.Parse(d.adminURL)
@@ -197,11 +203,14 @@ func stubAdminResponses(t *testing.T, d demoURLs, responses map[string]string) (
 			_, _ = io.WriteString(w, resp)
 		}
 	}))
-	t.Cleanup(front.Close) // after the window, which has a connection open
+	// Cleanups run in reverse order, so the browser window and its open
+	// connection are closed before the server.
+	t.Cleanup(front.Close)
 	return front.URL
 }
 
-// Whatever a service is called, the page shows its name and runs nothing.
+// TestServiceNamesAreEscaped verifies that the admin UI displays a service name
+// that contains HTML as plain text and does not execute it.
 func TestServiceNamesAreEscaped(t *testing.T) {
 	const name = "<img src=x onerror=alert(1)>"
 	d := startDemo(t)

@@ -187,7 +187,8 @@ func TestChartsAndMapWithManyServices(t *testing.T) {
 	waitUntil(ctx, t, hasPath(".sparkline.rate .line"))
 	checkLayouts(ctx, t, "many")
 
-	// A Service far down the list can be opened by its URL, and the map follows.
+	// A Service far down the list can be opened by its URL, and the map
+	// follows.
 	const host = "api-1050.team0.svc.cluster.local"
 	runActions(ctx, t, chromedp.Navigate("about:blank"),
 		chromedp.Navigate(address+"/#search=api-105&open="+host+"&map-service="+host))

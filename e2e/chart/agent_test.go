@@ -17,7 +17,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/bootstrap"
 )
 
-// start does what the kubelet does with a pod, and gives the result to our agent.
+// bootstrapFromPod resolves the environment, arguments and downward API files
+// of d's pod as the kubelet would. It returns the bootstrap configuration that
+// the agent loads from them.
 func bootstrapFromPod(t *testing.T, d *appsv1.Deployment) *bootstrap.Bootstrap {
 	t.Helper()
 	pod := d.Spec.Template
@@ -104,7 +106,8 @@ func findVolume(t *testing.T, pod corev1.PodSpec, name string) corev1.Volume {
 	return corev1.Volume{}
 }
 
-// Our agent takes the pod of every example, as the waypoint that the chart says, and has nothing to complain of.
+// TestAgentAcceptsRenderedPod verifies that the agent accepts the pod of every
+// example without warnings, and derives the identity that the chart specifies.
 func TestAgentAcceptsRenderedPod(t *testing.T) {
 	for name, values := range exampleValues(t) {
 		t.Run(name, func(t *testing.T) {
@@ -142,7 +145,8 @@ func TestAgentAcceptsRenderedPod(t *testing.T) {
 	}
 }
 
-// knownProxyConfig: a misspelt field in PROXY_CONFIG would be reported by the agent; the examples must have none.
+// checkProxyConfig fails the test if PROXY_CONFIG is missing or has an unknown
+// field, which the agent would report.
 func checkProxyConfig(t *testing.T, d *appsv1.Deployment) {
 	t.Helper()
 	for _, e := range d.Spec.Template.Spec.Containers[0].Env {
@@ -156,7 +160,8 @@ func checkProxyConfig(t *testing.T, d *appsv1.Deployment) {
 	t.Error("there is no PROXY_CONFIG")
 }
 
-// What the values say of the mesh and of the drain is what the agent understands.
+// TestValuesReachAgent verifies that the chart's mesh, drain and logging values
+// appear in the agent's configuration.
 func TestValuesReachAgent(t *testing.T) {
 	_, objects := mustRender(t, `
 istio: {revision: canary, namespace: mesh, trustDomain: example.org, meshID: m, clusterName: east, network: n1, caAddress: "ca.example:443"}

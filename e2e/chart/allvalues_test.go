@@ -12,7 +12,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/charts"
 )
 
-// testdata/every.yaml has each value of the chart, changed, and what comes of it fits together.
+// TestAllValuesCanBeOverridden verifies that testdata/every.yaml changes every
+// value of the chart, and that the chart renders with those values.
 func TestAllValuesCanBeOverridden(t *testing.T) {
 	values, err := os.ReadFile("testdata/every.yaml")
 	if err != nil {
@@ -39,7 +40,8 @@ func TestAllValuesCanBeOverridden(t *testing.T) {
 	}
 }
 
-// unchanged names the values that are the same in both.
+// unchangedPaths returns the paths of the values in defaults that are missing
+// from changed or have the same value there.
 func unchangedPaths(path string, defaults, changed any) (paths []string) {
 	d, ok := defaults.(map[string]any)
 	if c, both := changed.(map[string]any); ok && both && len(d) > 0 {
@@ -49,7 +51,7 @@ func unchangedPaths(path string, defaults, changed any) (paths []string) {
 		return paths
 	}
 	if path == "/defaults/proxyMetadata/ISTIO_META_ENABLE_HBONE" {
-		return nil // a waypoint without HBONE is none
+		return nil // a waypoint requires HBONE
 	}
 	if changed == nil || reflect.DeepEqual(defaults, changed) {
 		return []string{path}

@@ -32,7 +32,8 @@ const (
 	releaseNamespace = "shop"
 )
 
-// examples are the values that users are shown, and the defaults.
+// exampleValues returns the chart's example values files, keyed by name, and an
+// empty entry for the defaults.
 func exampleValues(t *testing.T) map[string]string {
 	t.Helper()
 	files, err := fs.Glob(charts.Waypoint(), "examples/*.yaml")
@@ -63,7 +64,8 @@ func mustRender(t *testing.T, values string) (Rendered, Objects) {
 	return r, objects
 }
 
-// Every example is what an API server would take, fits together, and is what it was when somebody last looked at it.
+// TestExamplesMatchGolden verifies that every example renders to valid,
+// mutually consistent objects that match the golden file.
 func TestExamplesMatchGolden(t *testing.T) {
 	for name, values := range exampleValues(t) {
 		t.Run(name, func(t *testing.T) {
@@ -140,7 +142,9 @@ func checkConsistency(t *testing.T, o Objects) {
 	}
 }
 
-// namedOnce: strict decoding does not see two entries of one name in a list that is a map by name.
+// checkUniqueNames fails the test if pod has duplicate volumes, environment
+// variables or mount paths. Strict decoding does not detect duplicates in such
+// lists.
 func checkUniqueNames(t *testing.T, key string, pod corev1.PodSpec) {
 	t.Helper()
 	seen := map[string]bool{}
@@ -166,8 +170,10 @@ func checkUniqueNames(t *testing.T, key string, pod corev1.PodSpec) {
 	}
 }
 
-// A single address of type Hostname is what makes istiod leave the Deployment to us; it must be the Service with the
-// HBONE port, by which istiod finds the pods.
+// checkGatewayAddress verifies that the Gateway g has a single address of type
+// Hostname, which stops istiod from creating a Deployment for it. The address
+// must name the Service s with the HBONE port, through which istiod finds the
+// pods.
 func checkGatewayAddress(t *testing.T, g *gatewayv1.Gateway, s *corev1.Service) {
 	t.Helper()
 	if g.Spec.GatewayClassName != "istio-waypoint" || len(g.Spec.Addresses) != 1 {
@@ -193,7 +199,8 @@ func checkGatewayAddress(t *testing.T, g *gatewayv1.Gateway, s *corev1.Service) 
 	}
 }
 
-// What watches and guards the pods finds them, and further objects come as they are.
+// TestAuxiliaryObjects verifies that the PodMonitor and the NetworkPolicy
+// select the waypoint's pods, and that extraObjects are rendered.
 func TestAuxiliaryObjects(t *testing.T) {
 	_, o := mustRender(t, `
 defaults: {podMonitor: {enabled: true, labels: {release: prometheus}, interval: 15s}, networkPolicy: {enabled: true}}
@@ -225,7 +232,8 @@ extraObjects: [{apiVersion: v1, kind: ConfigMap, metadata: {name: mine, namespac
 	}
 }
 
-// What an entry of the list says wins over the defaults, also where it says false, 0 or nothing.
+// TestWaypointOverridesDefaults verifies that the values of a waypoint entry
+// override the defaults, even if they are false, 0 or empty.
 func TestWaypointOverridesDefaults(t *testing.T) {
 	_, o := mustRender(t, `
 defaults: {hpa: {enabled: true}, pdb: {enabled: true}, logging: {json: true, component: x}, podLabels: {a: b}, tolerations: [{operator: Exists}], replicas: 4}
@@ -268,7 +276,9 @@ waypoints:
 	}
 }
 
-// The dashboards are ConfigMaps that Grafana's sidecar finds, if they are asked for; what is in them is JSON, as it is in the chart.
+// TestDashboards verifies that the dashboards, if enabled, are rendered as
+// ConfigMaps that Grafana's sidecar discovers, and that they contain the
+// chart's JSON unchanged.
 func TestDashboards(t *testing.T) {
 	if _, o := mustRender(t, ""); len(o.ConfigMaps) != 0 {
 		t.Errorf("not asked for: %v", o.ConfigMaps)
@@ -290,7 +300,9 @@ func TestDashboards(t *testing.T) {
 	}
 }
 
-// The alerts are a PrometheusRule, if it is asked for, with the groups of the file that Prometheus itself takes; e2e/metrics loads that.
+// TestAlerts verifies that the alerts, if enabled, are rendered as a
+// PrometheusRule with the groups from alerts.yaml. e2e/metrics loads that file
+// into Prometheus.
 func TestAlerts(t *testing.T) {
 	if _, o := mustRender(t, ""); len(o.PrometheusRules) != 0 {
 		t.Errorf("not asked for: %v", o.PrometheusRules)
@@ -311,7 +323,8 @@ func TestAlerts(t *testing.T) {
 	}
 }
 
-// Helm opens the package of a release, finds the chart in it that this folder has, and the version that was asked for.
+// TestHelmLoadsReleasePackage verifies that Helm can load the packaged chart,
+// and that the package has the chart's contents and the requested version.
 func TestHelmLoadsReleasePackage(t *testing.T) {
 	dir := t.TempDir()
 	packed := filepath.Join(dir, "waypoint-9.8.7.tgz")

@@ -16,7 +16,8 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// Objects are the decoded objects of a chart, each kind by "namespace/name".
+// Objects holds the decoded objects of a rendered chart. Each map is keyed by
+// "namespace/name".
 type Objects struct {
 	Deployments       map[string]*appsv1.Deployment
 	Services          map[string]*corev1.Service
@@ -30,7 +31,8 @@ type Objects struct {
 	PrometheusRules   map[string]*PrometheusRule
 }
 
-// PrometheusRule is what the chart uses of the Prometheus operator's kind. Its groups are those of a rule file of Prometheus.
+// PrometheusRule has the fields of the Prometheus Operator's PrometheusRule
+// that the chart uses. Its groups have the format of a Prometheus rule file.
 type PrometheusRule struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata"`
@@ -39,7 +41,8 @@ type PrometheusRule struct {
 	} `json:"spec"`
 }
 
-// PodMonitor is what the chart uses of the Prometheus operator's kind.
+// PodMonitor has the fields of the Prometheus Operator's PodMonitor that the
+// chart uses.
 type PodMonitor struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata"`
@@ -51,7 +54,8 @@ type PodMonitor struct {
 	} `json:"spec"`
 }
 
-// Decode reads manifests strictly. An unknown field, a key that is there twice, an unexpected kind and an object that is there twice are errors.
+// Decode parses manifests strictly. It returns an error for an unknown field, a
+// duplicate key, an unexpected kind or a duplicate object.
 func Decode(manifests []string) (Objects, error) {
 	scheme := runtime.NewScheme()
 	for _, add := range []func(*runtime.Scheme) error{
@@ -109,7 +113,8 @@ func Decode(manifests []string) (Objects, error) {
 	return out, nil
 }
 
-// operators takes an object of the Prometheus operator, and tells whether it was one.
+// decodePrometheusObject decodes the manifest text into o if it is a PodMonitor
+// or a PrometheusRule, and reports whether it was.
 func (o Objects) decodePrometheusObject(text string) (bool, error) {
 	switch {
 	case strings.Contains(text, "\nkind: PodMonitor\n"):

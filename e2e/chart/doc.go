@@ -1,5 +1,8 @@
-// Package chart renders the Helm chart charts/waypoint as Helm does, for tests and for the lab.
+// Package chart renders the Helm chart charts/waypoint for tests and for the
+// lab.
 //
-// It promises what `helm template` would give: the chart's schema is applied to the values, and templates are run by Helm's own engine. [Decode]
-// then reads the objects as an API server with strict field validation would: an unknown or repeated field is an error.
+// [Render] produces the same output as "helm template". It validates the values
+// against the chart's schema and runs the templates with Helm's engine.
+// [Decode] then parses the objects like an API server with strict field
+// validation, so an unknown or duplicate field is an error.
 package chart

@@ -17,7 +17,8 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// istioDir is the source of the Istio that this module is pinned to, in the module cache. It is fetched if it is not there.
+// istioDir returns the directory of the pinned Istio source in the module
+// cache, and downloads the source if necessary.
 func istioDir(t *testing.T) string {
 	t.Helper()
 	out, err := exec.CommandContext(t.Context(), "go", "mod", "download", "-json", "istio.io/istio").Output()
@@ -28,8 +29,10 @@ func istioDir(t *testing.T) string {
 	return module.Dir
 }
 
-// stockObjects are the objects that Istio's own test expects of its waypoint template, for a Gateway default/namespace in network-1. That
-// test gives the template no values; here they get the ones that a default installation has.
+// istioTemplateObjects returns the objects that Istio's tests expect from its
+// waypoint template, for the Gateway default/namespace in network-1. Istio's
+// test passes no values to the template, so istioTemplateObjects fills in those
+// of a default installation.
 func istioTemplateObjects(t *testing.T, istio string) Objects {
 	t.Helper()
 	raw, err := os.ReadFile(filepath.Join(istio,
@@ -46,7 +49,7 @@ func istioTemplateObjects(t *testing.T, istio string) Objects {
 		{"PILOT_CERT_PROVIDER\n          value: <no value>", "PILOT_CERT_PROVIDER\n          value: istiod"},
 		{"istiod-<no value>.<no value>.svc:15012", "istiod.istio-system.svc:15012"},
 		{"emptyDir: null", "emptyDir: {}"},
-		{"appProtocol: all", "appProtocol: hbone"}, // its Gateway's listener is of protocol ALL
+		{"appProtocol: all", "appProtocol: hbone"}, // Istio's test listener uses protocol ALL
 	} {
 		if !strings.Contains(text, r[0]) {
 			t.Fatalf("Istio's rendered template no longer has %q: look at what changed", r[0])
@@ -70,8 +73,9 @@ func istioTemplateObjects(t *testing.T, istio string) Objects {
 	return objects
 }
 
-// The pod is the one that istiod makes: an upgrade of the Istio that we test with shows here what its template has got or lost. The
-// differences are named one by one.
+// TestPodMatchesIstioTemplate verifies that the chart's pod equals the pod that
+// istiod creates, except for the differences listed in the test. It detects
+// changes to Istio's template when the pinned Istio version is upgraded.
 func TestPodMatchesIstioTemplate(t *testing.T) {
 	istio := istioDir(t)
 	const key = "default/namespace"
@@ -89,23 +93,27 @@ func TestPodMatchesIstioTemplate(t *testing.T) {
 		c.Env = slices.Delete(c.Env, i, i+1)
 		return value
 	}
-	// The mesh has a default ProxyConfig and Istio's ambient profile metadata in it; Istio's test has neither.
+	// A real mesh has a default ProxyConfig, to which Istio's ambient profile
+	// adds metadata. Istio's test has neither.
 	removeEnv(wantC, "PROXY_CONFIG")
 	removeEnv(gotC, "PROXY_CONFIG")
 	if v := removeEnv(gotC, "ISTIO_META_ENABLE_HBONE"); v != ambientMetadata(t, istio)["ISTIO_META_ENABLE_HBONE"] {
 		t.Errorf("ISTIO_META_ENABLE_HBONE is %q, unlike in Istio's ambient profile", v)
 	}
-	// Istio's test has no resources; its chart has.
+	// Istio's test sets no resources, so compare with the defaults in Istio's
+	// chart.
 	if diff := kdiff.Diff(istioDefaultResources(t, istio),
 		gotC.Resources); !sameYAML(t, istioDefaultResources(t, istio), gotC.Resources) {
 		t.Errorf("resources (-Istio +ours):\n%s", diff)
 	}
 	gotC.Resources = corev1.ResourceRequirements{}
-	// Ours by purpose: another image, and what is Kubernetes' default said aloud.
+	// The chart intentionally uses another image and sets Kubernetes' defaults
+	// explicitly.
 	wantC.Image, wantC.ImagePullPolicy = gotC.Image, corev1.PullIfNotPresent
 	thirty := int64(30)
 	want.Spec.TerminationGracePeriodSeconds = &thirty
-	// It waits for istiod however long, and keeps to the pod security standard "restricted".
+	// The chart's pod waits for istiod indefinitely and meets the "restricted"
+	// Pod Security Standard.
 	wantC.StartupProbe.FailureThreshold = math.MaxInt32
 	want.Spec.SecurityContext = &corev1.PodSecurityContext{
 		SeccompProfile: &corev1.SeccompProfile{Type: corev1.SeccompProfileTypeRuntimeDefault},
@@ -136,7 +144,9 @@ func TestPodMatchesIstioTemplate(t *testing.T) {
 	}
 }
 
-// The rule by which istiod takes a Gateway for its own to deploy is read here: if it changes, the chart's Gateways must.
+// TestIstiodIsManagedRuleUnchanged checks the source of the rule by which
+// istiod decides to deploy a Gateway itself. If the rule changes, the chart's
+// Gateways may need to change too.
 func TestIstiodIsManagedRuleUnchanged(t *testing.T) {
 	raw, err := os.ReadFile(filepath.Join(istioDir(t), "pilot/pkg/config/kube/gatewaycommon/gateway_utils.go"))
 	if err != nil {

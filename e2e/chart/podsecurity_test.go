@@ -9,8 +9,10 @@ import (
 	"k8s.io/pod-security-admission/policy"
 )
 
-// testdata/people has sets of values that people use. What comes of each fits together, and passes the standard "restricted" by Kubernetes' own evaluator: a
-// namespace may enforce that. The lab gives all of them to a real API server.
+// TestTypicalValuesMeetRestrictedStandard renders the typical sets of values in
+// testdata/people. The objects must be consistent, and Kubernetes' evaluator
+// must accept the pods under the "restricted" Pod Security Standard, which a
+// namespace may enforce. The lab also applies these sets to a real API server.
 func TestTypicalValuesMeetRestrictedStandard(t *testing.T) {
 	files, err := filepath.Glob("testdata/people/*.yaml")
 	if err != nil || len(files) < 20 {
@@ -24,7 +26,7 @@ func TestTypicalValuesMeetRestrictedStandard(t *testing.T) {
 	for _, file := range append(files, "") {
 		t.Run(filepath.Base(file), func(t *testing.T) {
 			values := ""
-			if file != "" { // else as installed
+			if file != "" { // an empty name tests the defaults
 				text, err := os.ReadFile(file)
 				if err != nil {
 					t.Fatal(err)

@@ -23,14 +23,18 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// Rendered is what `helm install` would print and send.
+// Rendered holds the manifests that "helm install" would apply and the notes
+// that it would print.
 type Rendered struct {
-	Manifests []string // one object each, in the order of the template's name and then of the waypoints
+	// Manifests has one object per element, ordered by template name and then
+	// by waypoint.
+	Manifests []string
 	Notes     string
 }
 
-// Render renders a chart, the files of its directory, for a release in namespace. Values is YAML; "" takes the defaults. Errors are Helm's: the schema's,
-// and those of the chart's own checks.
+// Render renders the chart in dir for the named release in namespace. values is
+// a YAML document, and "" selects the defaults. Errors from the chart's schema
+// and from the checks in its templates are returned as Helm reports them.
 func Render(ctx context.Context, dir fs.FS, release, namespace, values string) (Rendered, error) {
 	loaded, err := loadChart(dir)
 	if err != nil {

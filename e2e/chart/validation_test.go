@@ -11,7 +11,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/charts"
 )
 
-// Wrong values are refused before anything is rendered, with an error that names the key.
+// TestInvalidValuesAreRejected verifies that invalid values make rendering fail
+// with an error that names the key.
 func TestInvalidValuesAreRejected(t *testing.T) {
 	for name, tc := range map[string]struct{ values, want string }{
 		"negative replicas":          {`waypoints: [{name: a, replicas: -1}]`, "/waypoints/0/replicas"},
@@ -157,7 +158,8 @@ func TestInvalidValuesAreRejected(t *testing.T) {
 	}
 }
 
-// The strict decoder is what finds a misspelt field: it must be able to.
+// TestDecodeRejectsInvalidManifests verifies that Decode is strict, because the
+// other tests rely on it to detect misspelled fields.
 func TestDecodeRejectsInvalidManifests(t *testing.T) {
 	r, _ := mustRender(t, "")
 	for _, change := range [][2]string{
@@ -178,7 +180,8 @@ func TestDecodeRejectsInvalidManifests(t *testing.T) {
 	}
 }
 
-// A waypoint takes every key of the defaults, and each object of the schema is closed.
+// TestSchemaIsStrict verifies that the schema's objects reject unknown keys,
+// and that every key under defaults can also be set on a waypoint.
 func TestSchemaIsStrict(t *testing.T) {
 	raw, err := fs.ReadFile(charts.Waypoint(), "values.schema.json")
 	if err != nil {
@@ -192,7 +195,8 @@ func TestSchemaIsStrict(t *testing.T) {
 	walk = func(path string, v any) {
 		switch v := v.(type) {
 		case map[string]any:
-			// A map of the user's own keys has properties only to refuse some.
+			// A map with user-defined keys lists properties only to forbid
+			// them.
 			properties, _ := v["properties"].(map[string]any)
 			for key, value := range properties {
 				if value != false && v["additionalProperties"] != false {

@@ -24,32 +24,37 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// The environment of a collector that is a process of its own: what it speaks, where, and how it behaves.
+// These environment variables set the protocol, address and behavior of a
+// collector subprocess.
 const (
 	collectorProtocolEnv = "TEST_COLLECTOR_SPEAKS"
 	collectorAddressEnv  = "TEST_COLLECTOR_ADDRESS"
 	collectorBehaviorEnv = "TEST_COLLECTOR_DOES"
 )
 
-// How a collector behaves.
+// These constants are the behaviors of a collector subprocess and the lines
+// that it prints.
 const (
 	behaviorAccept       = "takes spans"
 	behaviorSlow         = "takes 200 ms for each batch"
-	behaviorReject       = "refuses what comes"      // 503, or UNAVAILABLE
+	behaviorReject       = "refuses what comes"      // 503 or UNAVAILABLE
 	behaviorExhausted    = "has no room"             // RESOURCE_EXHAUSTED
 	behaviorUnresponsive = "reads and never answers" //
-	readyLine            = "ready"                   // its first line of output
-	rejectionLine        = "refused"                 // a line for each batch that it refuses; a span's ids are in each other one
+	readyLine            = "ready"                   // the first line of output
+	// rejectionLine is printed once for each rejected batch. All other lines
+	// after readyLine hold the trace ID and span ID of an accepted span.
+	rejectionLine = "refused"
 )
 
-// TestMain runs the tests, or, told so by its environment, is a collector: one that can be killed.
+// TestMain runs the tests. If collectorProtocolEnv is set, it runs a collector
+// instead, which gives the tests a collector process that they can kill.
 func TestMain(m *testing.M) {
 	if protocol := os.Getenv(collectorProtocolEnv); protocol != "" {
 		if err := runCollector(protocol, os.Getenv(collectorAddressEnv), os.Getenv(collectorBehaviorEnv)); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}
-		select {} // until it is killed
+		select {} // block until killed
 	}
 	os.Exit(m.Run())
 }
@@ -71,7 +76,9 @@ func runCollector(protocol, address, behavior string) error {
 		for _, r := range t.ResourceSpans().All() {
 			for _, scope := range r.ScopeSpans().All() {
 				for _, s := range scope.Spans().All() {
-					fmt.Println(s.TraceID(), s.SpanID()) // before the answer: what was acknowledged was counted
+					// Print before responding, so that every acknowledged span
+					// is counted.
+					fmt.Println(s.TraceID(), s.SpanID())
 				}
 			}
 		}
@@ -91,7 +98,8 @@ func runCollector(protocol, address, behavior string) error {
 	return nil
 }
 
-// process is a place for collectors, one after the other, and the spans that they took.
+// A collectorProcess runs successive collector subprocesses at one address and
+// records the spans that they accept.
 type collectorProcess struct {
 	protocol, address string
 
@@ -99,13 +107,14 @@ type collectorProcess struct {
 
 	mu         sync.Mutex
 	spans      map[string]bool
-	rejections int // of the collector that was started last
+	rejections int // by the most recently started collector
 }
 
-// start starts a collector and returns when it listens.
+// start starts a collector subprocess with the given behavior and returns when
+// it is listening.
 func (p *collectorProcess) start(t *testing.T, behavior string) {
 	t.Helper()
-	cmd := exec.Command(os.Args[0]) //nolint:gosec,noctx // ourselves; the test kills it
+	cmd := exec.Command(os.Args[0]) // this test binary; the test kills it
 	cmd.Env = append(os.Environ(), collectorProtocolEnv+"="+p.protocol, collectorAddressEnv+"="+p.address,
 		collectorBehaviorEnv+"="+behavior)
 	cmd.Stderr = os.Stderr
@@ -133,9 +142,9 @@ func (p *collectorProcess) start(t *testing.T, behavior string) {
 		}
 	}()
 	p.kill = sync.OnceFunc(func() {
-		_ = cmd.Process.Kill() // it may have ended
-		<-exited               // all that it has written was read
-		_ = cmd.Wait()         // killed
+		_ = cmd.Process.Kill() // the process may have exited
+		<-exited               // all of its output has been read
+		_ = cmd.Wait()         // the process was killed
 	})
 	t.Cleanup(p.kill)
 	select {
@@ -147,14 +156,15 @@ func (p *collectorProcess) start(t *testing.T, behavior string) {
 	}
 }
 
-// taken is the number of spans that came, each counted once.
+// spanCount returns the number of distinct spans received.
 func (p *collectorProcess) spanCount() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return len(p.spans)
 }
 
-// refused is the number of batches that the collector has refused.
+// rejectionCount returns the number of batches that the most recently started
+// collector has rejected.
 func (p *collectorProcess) rejectionCount() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()

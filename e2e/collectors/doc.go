@@ -1,5 +1,9 @@
-// Package collectors has tests in which a real istiod configures tracing and log providers, our waypoint takes that, and what it
-// sends arrives where it would in a cluster: in the OpenTelemetry collector's receivers for OTLP and Zipkin, and in an Envoy access
-// log service. Client and backend are instrumented with OpenTelemetry's and Zipkin's own libraries, so that a trace either joins or
-// does not.
+// Package collectors tests the export of traces and access logs end to end. A
+// real istiod configures the tracing and log providers. The waypoint exports to
+// the same receivers as in a cluster: the OTLP and Zipkin receivers of the
+// OpenTelemetry collector, and an Envoy access log service.
+//
+// The client and the backend are instrumented with the OpenTelemetry and Zipkin
+// libraries, so the tests can verify that their spans and the waypoint's span
+// form one trace.
 package collectors

@@ -15,7 +15,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// patient are providers that wait for a minute: longer than any test, so that a request which waited for its collector would show.
+// longTimeoutProviders configures tracing providers with a timeout of one
+// minute. That is longer than any test, so a request that blocked on its
+// collector would be noticed.
 const longTimeoutProviders = `
 extensionProviders:
 - name: zipkin
@@ -26,7 +28,7 @@ extensionProviders:
   opentelemetry: {service: otel.obs.svc.cluster.local, port: 4318, http: {path: /v1/traces, timeout: 60s}}
 `
 
-// fates are the waypoint's metrics of spans.
+// spanCounts holds the waypoint's counters of sent, dropped and failed spans.
 type spanCounts struct{ sent, dropped, failed int }
 
 var spanMetric = regexp.MustCompile(`(?m)^\S*_spans_(sent|dropped|failed)_total(?:\{\S*\})? (\d+)$`)
@@ -51,7 +53,8 @@ func (f spanCounts) sub(earlier spanCounts) spanCounts {
 	return spanCounts{f.sent - earlier.sent, f.dropped - earlier.dropped, f.failed - earlier.failed}
 }
 
-// Whatever a collector does, requests are served, and the waypoint's metrics say what became of each span.
+// TestCollectorFaults verifies that requests are served however a collector
+// misbehaves, and that the waypoint's metrics account for every span.
 func TestCollectorFaults(t *testing.T) {
 	t.Parallel()
 	collectors := map[string]*collectorProcess{}
@@ -70,13 +73,14 @@ func TestCollectorFaults(t *testing.T) {
 			fmt.Sprint("10.244.8.", i+1)) + tracingTelemetry(name, kind)
 		images[name] = func(_ *fake.Pod, l net.Listener) {
 			_ = http.Serve(l,
-				http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})) //nolint:gosec // of this test
+				http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})) // test server
 		}
 	}
 	m := fake.Start(t, fake.Options{
 		Manifests: collectorManifests + telemetry, MeshConfig: longTimeoutProviders, Images: images,
 	})
-	// Those that never answer come last: what waits for them would be counted with what others do.
+	// The unresponsive collectors run last. The spans queued for them would
+	// otherwise be counted in the later cases.
 	for _, fault := range []func(*testing.T, *fake.Mesh, *collectorProcess, func(int)){
 		testCollectorKilled, testCollectorBusy, testCollectorSlow, testCollectorUnresponsive,
 	} {
@@ -99,13 +103,15 @@ func TestCollectorFaults(t *testing.T) {
 	}
 }
 
-// killed: a collector dies and is started again. It gets all spans, those that were on their way or came meanwhile included.
+// testCollectorKilled kills and restarts the collector. It verifies that the
+// collector receives all spans, including those that were in flight or were
+// created during the outage.
 func testCollectorKilled(t *testing.T, m *fake.Mesh, p *collectorProcess, sendRequests func(int)) {
 	before := readSpanCounts(t, m)
 	p.start(t, behaviorAccept)
 	sendRequests(150)
 	fake.Eventually(t, p.protocol+": the spans arrive", func() error { return checkEqual(p.spanCount(), 150) })
-	sendRequests(50) // of which some may be on their way
+	sendRequests(50) // some of these spans may be in flight
 	p.kill()
 	sendRequests(50)
 	p.start(t, behaviorAccept)
@@ -113,19 +119,23 @@ func testCollectorKilled(t *testing.T, m *fake.Mesh, p *collectorProcess, sendRe
 	fake.Eventually(t, p.protocol+": all spans arrive", func() error {
 		return checkEqual(readSpanCounts(t, m).sub(before), spanCounts{sent: 300})
 	})
-	p.kill() // all that it has told is read then
+	p.kill() // also reads the collector's remaining output
 	if err := checkEqual(p.spanCount(), 300); err != nil {
 		t.Errorf("%s: %v", p.protocol, err)
 	}
 }
 
-// busy: what a collector does not take now waits for the next one at its address. What it refuses for good is counted as failed.
+// testCollectorBusy verifies that spans rejected with a retryable error are
+// delivered to the next collector at the same address, and that permanently
+// rejected spans are counted as failed.
 func testCollectorBusy(t *testing.T, m *fake.Mesh, p *collectorProcess, sendRequests func(int)) {
 	for _, behavior := range []string{behaviorReject, behaviorExhausted} {
 		before, received := readSpanCounts(t, m), p.spanCount()
 		p.start(t, behavior)
 		sendRequests(30)
-		if p.protocol == "zipkin" || p.protocol == "grpc" && behavior == behaviorExhausted { // 500, and RESOURCE_EXHAUSTED without RetryInfo
+		// Status 500 and RESOURCE_EXHAUSTED without RetryInfo are permanent
+		// errors.
+		if p.protocol == "zipkin" || p.protocol == "grpc" && behavior == behaviorExhausted {
 			fake.Eventually(t, p.protocol+": a collector that "+behavior, func() error {
 				return checkEqual(readSpanCounts(t, m).sub(before), spanCounts{failed: 30})
 			})
@@ -150,7 +160,8 @@ func testCollectorBusy(t *testing.T, m *fake.Mesh, p *collectorProcess, sendRequ
 	}
 }
 
-// slow: batches grow, and all spans arrive.
+// testCollectorSlow verifies that a slow collector receives all spans, because
+// the batches grow.
 func testCollectorSlow(t *testing.T, m *fake.Mesh, p *collectorProcess, sendRequests func(int)) {
 	before, received := readSpanCounts(t, m), p.spanCount()
 	p.start(t, behaviorSlow)
@@ -164,7 +175,9 @@ func testCollectorSlow(t *testing.T, m *fake.Mesh, p *collectorProcess, sendRequ
 	}
 }
 
-// silent: no request waits for a collector that never answers, and no more spans are kept than the queue holds, 1024, with the batch that is on its way.
+// testCollectorUnresponsive verifies that no request blocks on a collector that
+// never responds, and that the waypoint keeps at most 1024 spans, including the
+// batch in flight.
 func testCollectorUnresponsive(t *testing.T, m *fake.Mesh, p *collectorProcess, sendRequests func(int)) {
 	before := readSpanCounts(t, m)
 	p.start(t, behaviorUnresponsive)

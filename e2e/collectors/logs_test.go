@@ -13,8 +13,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// One request and one TCP session are told of to each log service that a Telemetry resource names: Envoy's access log services, which
-// are reached by HBONE, and an OpenTelemetry collector.
+// TestAccessLogsReachEachProvider verifies that a request and a TCP session are
+// reported to the log providers that a Telemetry resource names: Envoy access
+// log services, which are reached over HBONE, and an OpenTelemetry collector.
 func TestAccessLogsReachEachProvider(t *testing.T) {
 	t.Parallel()
 	m, c, als := startMesh(t, `
@@ -50,7 +51,8 @@ spec:
 		tcp := false
 		for _, msg := range als.allMessages() {
 			for _, e := range msg.GetHttpLogs().GetLogEntry() {
-				if msg.GetIdentifier().GetLogName() == "http-lines" && e.GetRequest().GetPath() != "" { // it gets TCP sessions, too
+				// This log also receives TCP sessions.
+				if msg.GetIdentifier().GetLogName() == "http-lines" && e.GetRequest().GetPath() != "" {
 					entry = e
 				}
 			}

@@ -31,9 +31,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil/testpki"
 )
 
-// collector is an OpenTelemetry collector: its receivers, with sinks behind them.
+// A collector is an in-process OpenTelemetry collector whose receivers store
+// all spans and logs in sinks.
 type collector struct {
-	zipkin, otlpGRPC, otlpHTTP, otlpTLS string // addresses
+	zipkin, otlpGRPC, otlpHTTP, otlpTLS string // listen addresses
 
 	spans consumertest.TracesSink
 	logs  consumertest.LogsSink
@@ -41,7 +42,7 @@ type collector struct {
 
 type configMap = map[string]any
 
-// startCollector starts the receivers on free ports.
+// startCollector starts a collector with its receivers on free ports.
 func startCollector(t *testing.T) *collector {
 	t.Helper()
 	c := &collector{
@@ -76,7 +77,8 @@ func (c *collector) runReceiver(t *testing.T, f receiver.Factory, config configM
 	}
 }
 
-// startReceiver starts a receiver of the OpenTelemetry collector, which hands on what comes.
+// startReceiver starts an OpenTelemetry collector receiver that passes its
+// input to the spans and logs consumers. It returns the started components.
 func startReceiver(
 	f receiver.Factory, config configMap, spans consumer.Traces, logs consumer.Logs,
 ) (parts []component.Component, err error) {
@@ -108,7 +110,8 @@ func startReceiver(
 	return parts, nil
 }
 
-// forward is the image of a container in which a server runs that has its own listener.
+// forwardingImage returns a container image that relays each connection to the
+// address to. It is used for servers that open their own listener.
 func forwardingImage(to string) fake.Image {
 	return func(_ *fake.Pod, l net.Listener) {
 		for {
@@ -120,10 +123,10 @@ func forwardingImage(to string) fake.Image {
 				defer func() { _ = c.Close() }()
 				up, err := net.Dial("tcp", to)
 				if err != nil {
-					return // to the client, the container has closed
+					return // the client sees a closed connection
 				}
 				go func() {
-					_, _ = io.Copy(up, c) // either side may go
+					_, _ = io.Copy(up, c) // either side may disconnect
 					_ = up.(*net.TCPConn).CloseWrite()
 				}()
 				_, _ = io.Copy(c, up)
@@ -133,13 +136,15 @@ func forwardingImage(to string) fake.Image {
 	}
 }
 
-// span is a span that a receiver took, with the resource that it came with.
+// A receivedSpan is a span that a receiver accepted, with the service name of
+// its resource.
 type receivedSpan struct {
 	ptrace.Span
 	service string
 }
 
-// tag is an attribute as text.
+// attribute returns the named attribute as a string, or "" if the span does not
+// have it.
 func (s receivedSpan) attribute(name string) string {
 	v, ok := s.Attributes().Get(name)
 	if !ok {
@@ -162,7 +167,8 @@ func (c *collector) allSpans() (list []receivedSpan) {
 	return list
 }
 
-// trace waits until the receivers have so many spans of a trace, and returns them.
+// waitForTrace waits until the receivers have exactly n spans of trace id, and
+// returns them.
 func (c *collector) waitForTrace(t *testing.T, id pcommon.TraceID, n int) (list []receivedSpan) {
 	t.Helper()
 	fake.Eventually(t, fmt.Sprintf("%d spans of trace %s", n, id), func() error {
@@ -180,7 +186,7 @@ func (c *collector) waitForTrace(t *testing.T, id pcommon.TraceID, n int) (list 
 	return list
 }
 
-// lines are the log records that came.
+// logRecords returns the log records received so far.
 func (c *collector) logRecords() (list []plog.LogRecord) {
 	for _, l := range c.logs.AllLogs() {
 		for _, r := range l.ResourceLogs().All() {
@@ -194,7 +200,8 @@ func (c *collector) logRecords() (list []plog.LogRecord) {
 	return list
 }
 
-// logService is an access log service, on the interface that Envoy's API defines.
+// An accessLogService implements Envoy's gRPC access log service and records
+// the messages that it receives.
 type accessLogService struct {
 	alsv3.UnimplementedAccessLogServiceServer
 	addr string
@@ -209,7 +216,7 @@ func startLogService(t *testing.T) *accessLogService {
 	testutil.NoError(t, err)
 	s, g := &accessLogService{addr: l.Addr().String()}, grpc.NewServer()
 	alsv3.RegisterAccessLogServiceServer(g, s)
-	go func() { _ = g.Serve(l) }() // ends with Stop
+	go func() { _ = g.Serve(l) }() // returns after Stop
 	t.Cleanup(g.Stop)
 	return s
 }
@@ -219,7 +226,7 @@ func (s *accessLogService) StreamAccessLogs(stream alsv3.AccessLogService_Stream
 	for {
 		m, err := stream.Recv()
 		if err != nil {
-			return nil //nolint:nilerr // the client has gone
+			return nil //nolint:nilerr // the client disconnected
 		}
 		if m.GetIdentifier() != nil {
 			id = m.GetIdentifier().GetLogName()

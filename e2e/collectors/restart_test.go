@@ -17,7 +17,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// logsOverHTTP has the waypoint log requests to echo-v2 to the collector's HTTP port, which no extension provider can say.
+// logsOverHTTP is an EnvoyFilter that sends the access logs of echo-v2 to the
+// collector's OTLP/HTTP port. No extension provider can configure that.
 const logsOverHTTP = `
 ---
 apiVersion: networking.istio.io/v1alpha3
@@ -44,7 +45,8 @@ spec:
               body: {string_value: "%REQ(:METHOD)% %REQ(:PATH)% %RESPONSE_CODE% %RESPONSE_FLAGS%"}
 `
 
-// logsOverGRPC is the usual way, for echo-v1.
+// logsOverGRPC is a Telemetry resource that sends the access logs of echo-v1 to
+// the collector over gRPC, which is the usual setup.
 const logsOverGRPC = `
 ---
 apiVersion: telemetry.istio.io/v1
@@ -56,8 +58,10 @@ spec:
   - providers: [{name: otel-logs}]
 `
 
-// A collector is stopped in the middle of a stream of requests, and started again at the same address after longer than a pod's restart takes.
-// It gets the log entry and the span of each request, over gRPC and over HTTP, and the metrics say that nothing was lost.
+// TestCollectorRestartLosesNothing stops a collector while requests are
+// flowing, and restarts it at the same address after longer than a pod restart
+// takes. It verifies that the collector receives the log entry and the span of
+// every request, over both gRPC and HTTP, and that the metrics report no loss.
 func TestCollectorRestartLosesNothing(t *testing.T) {
 	t.Parallel()
 	byGRPC, byHTTP := portalloc.Address(t), portalloc.Address(t)
@@ -122,7 +126,9 @@ func TestCollectorRestartLosesNothing(t *testing.T) {
 	}
 }
 
-// keepAsking sends a request to one of the echo services every 20 ms, each for another path, until ctx ends. It returns how many there were.
+// sendRequestsUntilDone sends a request with a unique path to the given version
+// of the echo service every 20 ms until ctx is done. It returns the number of
+// requests sent.
 func sendRequestsUntilDone(ctx context.Context, t *testing.T, m *fake.Mesh, version int) (n int) {
 	client := m.Client("sleep").HTTPClient(fmt.Sprintf("10.96.0.1%d:80", version), false)
 	for ; ctx.Err() == nil; n++ {
@@ -135,7 +141,7 @@ func sendRequestsUntilDone(ctx context.Context, t *testing.T, m *fake.Mesh, vers
 		if err != nil || resp.StatusCode != http.StatusOK {
 			t.Errorf("status %d, %v", resp.StatusCode, err)
 		}
-		_ = resp.Body.Close() // it was read
+		_ = resp.Body.Close() // the body has been read
 		time.Sleep(20 * time.Millisecond)
 	}
 	return n

@@ -7,8 +7,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/fake"
 )
 
-// observability is a namespace with collectors, as people set them up. The Zipkin server is in the mesh: the waypoint reaches it by
-// HBONE, and so does it the log service. The OpenTelemetry collector is not: it is spoken to in plaintext, and on one port in TLS.
+// collectorManifests defines a namespace with a typical set of collectors. The
+// Zipkin server and the access log service are in the mesh, so the waypoint
+// reaches them over HBONE. The OpenTelemetry collector is outside the mesh and
+// is reached in plaintext, or over TLS on one port.
 const collectorManifests = `
 apiVersion: v1
 kind: Namespace
@@ -88,7 +90,8 @@ spec:
 status: {podIP: 10.244.7.3}
 `
 
-// providers are all kinds that istiod has for traces and logs.
+// extensionProviders is a mesh configuration with every kind of provider that
+// istiod has for traces and logs.
 const extensionProviders = `
 extensionProviders:
 - name: zipkin
@@ -123,7 +126,8 @@ extensionProviders:
   skywalking: {service: otel.obs.svc.cluster.local, port: 4317}
 `
 
-// mesh is a mesh with collectors. telemetry is a list of Telemetry resources.
+// startMesh starts a fake mesh with an OpenTelemetry collector and an access
+// log service. The telemetry argument holds the Telemetry resources to apply.
 func startMesh(
 	t *testing.T, telemetry string, images map[string]fake.Image,
 ) (*fake.Mesh, *collector, *accessLogService) {
@@ -140,7 +144,8 @@ func startMesh(
 	}), c, als
 }
 
-// tracing is a Telemetry resource that traces all requests to a service of the namespace default.
+// tracingTelemetry returns a Telemetry resource that traces all requests to
+// service, in the default namespace, with provider.
 func tracingTelemetry(service, provider string) string {
 	return `
 ---

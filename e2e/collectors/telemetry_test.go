@@ -11,8 +11,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// What Telemetry resources can say of tracing, beside a setting for the whole mesh, and policies on trial for the service whose spans
-// have tags.
+// These manifests hold a mesh-wide tracing setting, a template for per-service
+// Telemetry resources, and every kind of custom tag together with dry-run
+// policies for the tagged service.
 const (
 	meshWideTelemetry = `
 ---
@@ -131,7 +132,8 @@ func TestTelemetryTracingSettings(t *testing.T) {
 			t.Errorf("%s is %q, want %q", tag, got, want)
 		}
 	}
-	// What these two might have sent would have come with, or before, the span of "default", by the same exporter.
+	// Any span of these two traces would have used the same exporter as the
+	// span of "default", and would have arrived no later.
 	for _, s := range c.allSpans() {
 		if s.TraceID() == silent || s.TraceID() == never {
 			t.Errorf("a span that was not asked for: %s", s.Name())

@@ -28,7 +28,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 )
 
-// service is an application's server.
+// serviceTemplate is the manifest of an application's Service and Pod, with the
+// placeholders NAME, ADDRESS and POD.
 const serviceTemplate = `
 ---
 apiVersion: v1
@@ -51,11 +52,13 @@ spec:
 status: {podIP: POD}
 `
 
-// instrumented is a client and a backend with the libraries of a tracing system.
+// An instrumentedApp instruments a client and a backend with the libraries of
+// one tracing system.
 type instrumentedApp struct {
 	wrapTransport func(http.RoundTripper) http.RoundTripper
 	wrapHandler   func(http.Handler) http.Handler
-	// begin starts a trace. end ends its root span, and sends what the libraries hold.
+	// startTrace starts a trace. The end function ends its root span, which the
+	// library then exports.
 	startTrace func() (ctx context.Context, id pcommon.TraceID, end func())
 }
 
@@ -86,7 +89,7 @@ func newOpenTelemetryApp(t *testing.T, c *collector) instrumentedApp {
 func newZipkinApp(t *testing.T, c *collector) instrumentedApp {
 	tracer := func(name string) *zipkingo.Tracer {
 		reporter := zipkinreporter.NewReporter("http://"+c.zipkin+"/api/v2/spans", zipkinreporter.BatchSize(1))
-		t.Cleanup(func() { _ = reporter.Close() }) // what it still has is nobody's any more
+		t.Cleanup(func() { _ = reporter.Close() }) // unsent spans are no longer needed
 		endpoint, err := zipkingo.NewEndpoint(name, "")
 		testutil.NoError(t, err)
 		tr, err := zipkingo.NewTracer(reporter, zipkingo.WithLocalEndpoint(endpoint), zipkingo.WithTraceID128Bit(true),
@@ -114,11 +117,14 @@ func newZipkinApp(t *testing.T, c *collector) instrumentedApp {
 	}
 }
 
-// A trace from an instrumented client through the waypoint to an instrumented backend is one, over each protocol, and each way that
-// leads to a collector: HBONE, plaintext and TLS. The waypoint's span is the client's child and the backend's parent.
+// TestSpansFormOneTrace verifies that an instrumented client, the waypoint and
+// an instrumented backend produce a single trace. The waypoint's span must be
+// the child of the client's span and the parent of the backend's span. The test
+// covers each export protocol and each transport to a collector: HBONE,
+// plaintext and TLS.
 func TestSpansFormOneTrace(t *testing.T) {
 	t.Parallel()
-	var handlers sync.Map // image → func(http.Handler) http.Handler
+	var handlers sync.Map // image name to http.Handler
 	images, telemetry := map[string]fake.Image{}, ""
 	kinds := []string{"zipkin", "otel-grpc", "otel-http", "otel-tls"}
 	for i, provider := range kinds {
@@ -127,7 +133,7 @@ func TestSpansFormOneTrace(t *testing.T) {
 			fmt.Sprint("10.244.8.", i+1)) + tracingTelemetry(name, provider)
 		images[name] = func(_ *fake.Pod, l net.Listener) {
 			_ = http.Serve(l,
-				http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { //nolint:gosec // of this test
+				http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { // test server
 					h, ok := handlers.Load(name)
 					if !ok {
 						t.Errorf("%s is asked too early", name)
@@ -142,7 +148,7 @@ func TestSpansFormOneTrace(t *testing.T) {
 		if r.URL.Path == "/broken" {
 			w.WriteHeader(http.StatusServiceUnavailable)
 		}
-		_, _ = io.WriteString(w, "hello") // the client may have gone
+		_, _ = io.WriteString(w, "hello") // the client may have disconnected
 	})
 	for i, provider := range kinds {
 		t.Run(provider, func(t *testing.T) {
@@ -164,7 +170,8 @@ func TestSpansFormOneTrace(t *testing.T) {
 	}
 }
 
-// join makes a request within a trace and checks the five spans: the test's, the client's, the waypoint's, the backend's.
+// checkTrace sends a request within a new trace and checks the four resulting
+// spans: those of the test, the client, the waypoint and the backend.
 func checkTrace(
 	t *testing.T, m *fake.Mesh, c *collector, app instrumentedApp, authority, name, path string, status int,
 ) {
@@ -220,7 +227,9 @@ func checkTrace(
 	}
 }
 
-// A tracing system that is not supported is named on the census, and its service works.
+// TestUnsupportedTracersAreReported verifies that an unsupported tracing
+// provider is listed in the configuration report, and that its service still
+// serves requests.
 func TestUnsupportedTracersAreReported(t *testing.T) {
 	m, _, _ := startMesh(t, tracingTelemetry("echo-v1", "datadog")+tracingTelemetry("echo-v2", "skywalking"), nil)
 	for _, want := range []string{"DatadogConfig is not supported", "SkyWalkingConfig is not supported"} {

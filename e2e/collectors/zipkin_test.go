@@ -19,7 +19,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// shown is a span as Zipkin's API shows it.
+// A zipkinAPISpan is a span as returned by Zipkin's query API.
 type zipkinAPISpan struct {
 	TraceID, ID, ParentID, Name, Kind string
 	Timestamp, Duration               int64
@@ -27,8 +27,10 @@ type zipkinAPISpan struct {
 	Tags                              map[string]string
 }
 
-// A Zipkin server, which the waypoint reaches by HBONE, shows the trace of an instrumented client, the waypoint and an instrumented
-// backend as one: by its id, by service, by a tag, and as dependencies between the three.
+// TestZipkinServer verifies that a real Zipkin server, which the waypoint
+// reaches over HBONE, shows the spans of an instrumented client, the waypoint
+// and an instrumented backend as one trace. It queries by trace ID, by service
+// and by tag, and checks the dependency links between the three.
 func TestZipkinServer(t *testing.T) {
 	t.Parallel()
 	server, err := zipkin.Start(t.Context())
@@ -40,12 +42,12 @@ func TestZipkinServer(t *testing.T) {
 		if r.URL.Path == "/broken" {
 			w.WriteHeader(http.StatusServiceUnavailable)
 		}
-		_, _ = io.WriteString(w, "hello") // the client may have gone
+		_, _ = io.WriteString(w, "hello") // the client may have disconnected
 	}))
 	m, _, _ := startMesh(t, replaceAll(serviceTemplate, "NAME", "shop", "ADDRESS", "10.96.8.1", "POD", "10.244.8.1")+
 		tracingTelemetry("shop", "zipkin"), map[string]fake.Image{
 		"zipkin": forwardingImage(addr),
-		"shop":   func(_ *fake.Pod, l net.Listener) { _ = http.Serve(l, handler) }, //nolint:gosec // of this test
+		"shop":   func(_ *fake.Pod, l net.Listener) { _ = http.Serve(l, handler) }, // test server
 	})
 
 	get := func(path string, into any) error {
@@ -53,7 +55,7 @@ func TestZipkinServer(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		defer func() { _ = resp.Body.Close() }() // read only
+		defer func() { _ = resp.Body.Close() }() // the body is only read
 		if resp.StatusCode != http.StatusOK {
 			return fmt.Errorf("%s: %s", path, resp.Status)
 		}
@@ -83,7 +85,7 @@ func TestZipkinServer(t *testing.T) {
 			for _, s := range spans {
 				by[s.LocalEndpoint.ServiceName+" "+s.Kind] = s
 			}
-			if len(spans) != 4 { // the test's own, and these three
+			if len(spans) != 4 { // the test's root span and the three below
 				return fmt.Errorf("%d spans: %v", len(spans), spans)
 			}
 			return nil

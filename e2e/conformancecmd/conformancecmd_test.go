@@ -1,6 +1,7 @@
 //go:build envoy
 
-// Package verdicts puts faults into waypoints, a real Envoy and ours, and holds `waypoint conformance` to finding them.
+// Package conformancecmd injects policy faults into a real Envoy waypoint and
+// into gowaypoint, and verifies that `waypoint conformance` finds them.
 package conformancecmd
 
 import (
@@ -30,7 +31,8 @@ func TestMain(m *testing.M) { sidebyside.Main(m) }
 
 type jsonObject = map[string]any
 
-// configured is what the cluster says. The address is that of the service in package bench/mesh.
+// intendedConfig holds the manifests that the cluster declares. The service
+// address is the one that package e2e/internal/testmesh uses.
 const intendedConfig = baseManifests + readOnlyPolicy + denyInternalPolicy
 
 const baseManifests = `
@@ -76,7 +78,8 @@ spec:
   - to: [{operation: {paths: ["/cart/internal/*"]}}]
 `
 
-// faults are waypoints that have understood something else.
+// policyFaults lists replacements in intendedConfig. Each simulates a waypoint
+// that enforces something other than the declared policies.
 var policyFaults = []struct{ name, old, new string }{
 	{"none", "", ""},
 	{"every policy is left out", readOnlyPolicy + denyInternalPolicy, ""},
@@ -118,7 +121,9 @@ func TestHTTPPolicyFaultsAreFound(t *testing.T) {
 	}
 }
 
-// Connections without HTTP. Nobody tells the command why one was reset: it has no admin port here.
+// TestTCPPolicyFaultsAreFound tests the command on a port without HTTP. The
+// command has no admin port here, so it cannot learn why a connection was
+// reset.
 func TestTCPPolicyFaultsAreFound(t *testing.T) {
 	const policy = `
 ---
@@ -142,7 +147,8 @@ spec:
 		{"none", "", "", conforms, conforms},
 		{"the policy is left out", policy, "", differs, differs},
 		{"everybody of a namespace is let in", "ns/web/sa/sync", "ns/web/*", differs, differs},
-		// Envoy connects before it asks, and so shows that somebody is there.
+		// Envoy connects upstream before it evaluates the policy, which reveals
+		// that the backend is reachable.
 		{"everybody is refused", "sa/sync", "sa/other", differs, unknown},
 		{"nobody is there", "", "", unknown, unknown},
 		{"the node is gone", "", "", unknown, unknown},
@@ -155,12 +161,13 @@ spec:
 					if installTCPPolicies(t, r, faulty); fault.name == "the node is gone" {
 						text, err := json.Marshal(r.Endpoints)
 						testutil.NoError(t, err)
-						r.Endpoints = nil // or it would keep what the new text has not
+						r.Endpoints = nil // otherwise Unmarshal would merge old values
 						testutil.NoError(t, json.Unmarshal([]byte(strings.ReplaceAll(string(text), s.Network+".2",
 							s.Network+".9")), &r.Endpoints))
 					}
 				},
-				Serve: func(_ *sidebyside.Side, c *sidebyside.Conn) { _, _ = io.Copy(io.Discard, c) }, // it says nothing, and ends with its client
+				// Send nothing and close with the client.
+				Serve: func(_ *sidebyside.Side, c *sidebyside.Conn) { _, _ = io.Copy(io.Discard, c) },
 			})
 			if fault.name == "nobody is there" {
 				lab.Each(func(s *sidebyside.Side) { s.Pod.RejectStatus.Store(http.StatusServiceUnavailable) })
@@ -179,7 +186,8 @@ spec:
 	}
 }
 
-// files are the CA's, for the command.
+// writeCAFiles writes the certificate and key of ca to a temporary directory
+// for the command, and returns the directory.
 func writeCAFiles(t *testing.T, ca *testmesh.CA) (dir string) {
 	dir = t.TempDir()
 	key, err := ca.KeyPEM()
@@ -189,10 +197,11 @@ func writeCAFiles(t *testing.T, ca *testmesh.CA) (dir string) {
 	return dir
 }
 
-// conformance runs the command, with the configuration in a folder.
+// runConformance runs `waypoint conformance` against s with the manifests in
+// configDir, and returns its output and exit code.
 func runConformance(t *testing.T, configDir, ca string, s *sidebyside.Side) (out []byte, code int) {
 	out, err := exec.CommandContext(t.Context(), sidebyside.WaypointBinary(t), "conformance", "-f", configDir,
-		"--waypoint", s.HBONEAddress(), //nolint:gosec // ours
+		"--waypoint", s.HBONEAddress(), // the binary under test
 		"--ca-cert", ca+"/cert.pem", "--ca-key", ca+"/key.pem", "--send-all", "--rate", "1000").CombinedOutput()
 	if exit := (*exec.ExitError)(nil); errors.As(err, &exit) {
 		return out, exit.ExitCode()
@@ -203,7 +212,8 @@ func runConformance(t *testing.T, configDir, ca string, s *sidebyside.Side) (out
 	return out, 0
 }
 
-// compile makes what istiod would of policies.
+// compilePolicies compiles the policies in text for the helloworld Service, as
+// istiod would.
 func compilePolicies(t *testing.T, text string, tcp bool) *istio.Rules {
 	set, err := manifest.Read([]manifest.Source{{Name: "mesh.yaml", Data: []byte(text)}}, manifest.Options{})
 	testutil.NoError(t, err)
@@ -214,7 +224,8 @@ func compilePolicies(t *testing.T, text string, tcp bool) *istio.Rules {
 	return rules
 }
 
-// configs are filters as they are in xDS.
+// filtersAsJSON converts filters to their generic JSON form for use in xDS
+// resources.
 func filtersAsJSON[F proto.Message](t *testing.T, filters []F) (all []any) {
 	for _, f := range filters {
 		b, err := protojson.Marshal(f)
@@ -226,7 +237,8 @@ func filtersAsJSON[F proto.Message](t *testing.T, filters []F) (all []any) {
 	return all
 }
 
-// enforce puts the filters in place that istiod would make of policies.
+// installHTTPPolicies replaces the HTTP RBAC filters in r with those that
+// istiod would generate from the policies in text.
 func installHTTPPolicies(t *testing.T, r *testmesh.Resources, text string) {
 	hcm := sidebyside.ConnectionManager(r)
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
@@ -235,7 +247,7 @@ func installHTTPPolicies(t *testing.T, r *testmesh.Resources, text string) {
 	hcm["http_filters"] = append(filtersAsJSON(t, compilePolicies(t, text, false).HTTPFilters()), filters...)
 }
 
-// enforceTCP is enforce for a port without HTTP.
+// installTCPPolicies is like installHTTPPolicies for a TCP port.
 func installTCPPolicies(t *testing.T, r *testmesh.Resources, text string) {
 	r.EachObject(func(o map[string]any) {
 		if filters, ok := o["filters"].([]any); ok &&
@@ -248,7 +260,7 @@ func installTCPPolicies(t *testing.T, r *testmesh.Resources, text string) {
 	})
 }
 
-// answer is the pod's application: 200 to everything.
+// serveOK is the pod's application. It responds to every request with 200.
 func serveOK(_ *sidebyside.Side, c *sidebyside.Conn) {
 	r := bufio.NewReader(c)
 	for {
@@ -256,7 +268,7 @@ func serveOK(_ *sidebyside.Side, c *sidebyside.Conn) {
 		if err != nil {
 			return
 		}
-		_, _ = io.Copy(io.Discard, req.Body) // they have none
+		_, _ = io.Copy(io.Discard, req.Body) // the requests have no body
 		if _, err := io.WriteString(c, "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"); err != nil {
 			return
 		}

@@ -35,8 +35,8 @@ func (w *observedMesh) watch(t *testing.T) <-chan *tap.Request {
 	return watcher.Requests
 }
 
-// checkAttribution verifies that the live requests and the route counts show the
-// row's request under the Service that the client called.
+// checkAttribution verifies that the live requests and the route counts show
+// the row's request under the Service that the client called.
 func (w *observedMesh) checkAttribution(t *testing.T, r *failureRow, live <-chan *tap.Request) {
 	t.Helper()
 	host := func(service string) string {

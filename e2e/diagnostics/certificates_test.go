@@ -13,7 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil/testpki"
 )
 
-// expired is a certificate that ended an hour ago, and the path of a file with it, for whoever trusts it.
+// newExpiredCert returns a self-signed certificate that expired an hour ago,
+// and the path of a PEM file with it for use as a trust root.
 func newExpiredCert(t *testing.T) (tls.Certificate, string) {
 	t.Helper()
 	c := testpki.SelfSigned(x509.Certificate{

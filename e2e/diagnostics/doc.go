@@ -1,6 +1,11 @@
-// Package trouble has a table of what goes wrong in a mesh, and of what the waypoint says then.
+// Package diagnostics tests how the waypoint reports the failures that can
+// occur in a mesh.
 //
-// testdata/*.txt are the table, to be read as a specification. Each row is a kind of trouble that people meet, brought about beside a real istiod: what a client asks and gets, the cause,
-// the reason, and what one is to look at. The test wants all four places where somebody may look to agree: the client's status, the line in the proxy's log, /top of the admin port (which
-// the page and `waypoint top` show), and the metric that alerts are on. Troubles of the waypoint itself, which no single request has, are rows in Go.
+// The files testdata/*.txt form a table that serves as a specification. Each
+// row describes a common failure, which the test causes with a real istiod. A
+// row has the client's request and response status, the cause, the reason, and
+// the troubleshooting hint. The test verifies that four sources agree: the
+// client's status, the proxy's log, the /top admin endpoint (which the admin UI
+// and `waypoint top` display), and the metric that alerts use. Problems of the
+// waypoint itself belong to no single request, so their rows are written in Go.
 package diagnostics

@@ -25,27 +25,30 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	for _, s := range istiolog.Scopes() { // istiod has much to say
+	for _, s := range istiolog.Scopes() { // istiod's logs are verbose
 		s.SetOutputLevel(istiolog.NoneLevel)
 	}
 	code := m.Run()
-	_ = os.Remove(fake.AccessLogPath()) // there may be none
+	_ = os.Remove(fake.AccessLogPath()) // the file may not exist
 	os.Exit(code)
 }
 
-// Whatever goes wrong, the client's status, the log, /top and the metric name the same cause, and the same thing to look at.
+// TestFailureReportsAgree verifies, for each row in testdata, that the client's
+// status, the log, /top and the metrics report the same cause and the same
+// hint.
 func TestFailureReportsAgree(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	testutil.NoError(t, err)
 	if len(files) == 0 {
 		t.Fatal("there is no table")
 	}
-	keys := httptest.NewServer(http.NotFoundHandler()) // a server of keys for tokens that has none
+	keys := httptest.NewServer(http.NotFoundHandler()) // a JWKS endpoint that always returns 404
 	t.Cleanup(keys.Close)
 	old, oldFile := newExpiredCert(t)
 	misbehavingImages["expired"] = serveTLS(old)
 	manifests := strings.NewReplacer("{keys}", keys.URL, "{expired}", oldFile)
-	// Heads that are too large in one way or the other.
+	// These placeholders make request headers exceed the size limit or the
+	// count limit.
 	var many strings.Builder
 	for i := range 101 {
 		fmt.Fprintf(&many, " x-%d:y", i)
@@ -80,14 +83,16 @@ func TestFailureReportsAgree(t *testing.T) {
 	}
 }
 
-// world is a mesh with trouble, and where one looks.
+// An observedMesh is a mesh together with its waypoint's log and admin server.
 type observedMesh struct {
 	mesh  *fake.Mesh
 	log   *logRecorder
 	admin *admin.Server
 }
 
-// agrees tells who does not say what the row does.
+// checkReports returns an error that names the first source that does not
+// report the failure as r describes it. The sources are the log, /top and the
+// metrics.
 func (w *observedMesh) checkReports(r *failureRow) error {
 	var top admin.TopSnapshot
 	if err := json.Unmarshal(w.get(w.admin.AdminAddr().String(), "/top"), &top); err != nil {
@@ -115,7 +120,8 @@ func (w *observedMesh) checkReports(r *failureRow) error {
 		shown = slices.ContainsFunc(top.ApplicationResponses, func(c diagnosis.FailureCount) bool {
 			return matchesRow(c.Reason, c.Hint)
 		})
-		// Istio's metric has no response flag for a status that the application sent.
+		// Istio's metric has no response flag for a status that the application
+		// sent.
 		metrics = strings.Join(slices.DeleteFunc(strings.SplitAfter(metrics, "\n"), func(line string) bool {
 			return !strings.Contains(line, `response_code="`+r.application+`"`) ||
 				!strings.Contains(line, `response_flags="-"`)
@@ -142,7 +148,8 @@ func (w *observedMesh) checkReports(r *failureRow) error {
 	return nil
 }
 
-// counted tells whether a series that begins so has a value above 0.
+// hasNonzeroSeries reports whether metrics has a nonzero series that starts
+// with the prefix series. It ignores series with result="allowed".
 func hasNonzeroSeries(metrics, series string) bool {
 	for line := range strings.Lines(metrics) {
 		if strings.HasPrefix(line, series) && !strings.HasSuffix(line, " 0\n") &&
@@ -155,7 +162,7 @@ func hasNonzeroSeries(metrics, series string) bool {
 
 func (w *observedMesh) get(addr, path string) []byte {
 	w.mesh.T.Helper()
-	resp, err := http.Get("http://" + addr + path) //nolint:noctx // a test's own port
+	resp, err := http.Get("http://" + addr + path) // a port that the test opened
 	testutil.NoError(w.mesh.T, err)
 	defer func() { _ = resp.Body.Close() }()
 	b, err := io.ReadAll(resp.Body)
@@ -163,7 +170,7 @@ func (w *observedMesh) get(addr, path string) []byte {
 	return b
 }
 
-// ports are the admin ports of a waypoint, on any free ones.
+// startAdmin starts the admin servers of s on free ports.
 func startAdmin(t *testing.T, s *waypoint.Server) *admin.Server {
 	t.Helper()
 	const any = "127.0.0.1:0"
@@ -173,12 +180,12 @@ func startAdmin(t *testing.T, s *waypoint.Server) *admin.Server {
 			Logger: slog.New(slog.DiscardHandler),
 		})
 	testutil.NoError(t, a.Listen())
-	go func() { _ = a.Run(t.Context()) }() // ends with the test
+	go func() { _ = a.Run(t.Context()) }() // runs until the test ends
 	t.Cleanup(a.Close)
 	return a
 }
 
-// lines is the proxy's log.
+// A logRecorder is an [io.Writer] that records the lines of the proxy's log.
 type logRecorder struct {
 	mu      sync.Mutex
 	entries []string
@@ -191,7 +198,8 @@ func (l *logRecorder) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// has tells whether one line has all the parts. Quotes in them are as they were said.
+// hasLineWith reports whether a single line contains all of parts. It unescapes
+// the quotes in each line before comparing.
 func (l *logRecorder) hasLineWith(parts ...string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

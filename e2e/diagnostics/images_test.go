@@ -12,19 +12,22 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/fake"
 )
 
-// images are applications that are not what their port's name says, or that misbehave.
+// misbehavingImages holds applications that misbehave or that use a different
+// protocol than their port's name declares.
 var misbehavingImages = map[string]fake.Image{
 	"http1": func(_ *fake.Pod, l net.Listener) {
-		_ = (&http.Server{Handler: http.NotFoundHandler()}).Serve(l) //nolint:gosec // until the listener is closed
+		// Returns when the listener is closed.
+		_ = (&http.Server{Handler: http.NotFoundHandler()}).Serve(l)
 	},
 	"https": func(p *fake.Pod, l net.Listener) {
-		s := httptest.NewTLSServer(nil) // for its certificate
+		s := httptest.NewTLSServer(nil) // only to borrow its certificate
 		defer s.Close()
 		serveTLS(s.TLS.Certificates[0])(p, l)
 	},
-	// The kernel takes its connections, and nobody reads them.
-	"hangs":   func(*fake.Pod, net.Listener) {},
-	"alert":   fixedReplyImage("\x15\x03\x01\x00\x02\x02\x46"), // what a server of TLS says to a request
+	// The kernel accepts the connections, but the application never reads them.
+	"hangs": func(*fake.Pod, net.Listener) {},
+	// A TLS server's alert for a plaintext request.
+	"alert":   fixedReplyImage("\x15\x03\x01\x00\x02\x02\x46"),
 	"closes":  fixedReplyImage(""),
 	"garbage": fixedReplyImage("this is no HTTP\r\n\r\n"),
 	"long":    fixedReplyImage("HTTP/1.1 200 OK\r\nx: " + strings.Repeat("y", 100<<10) + "\r\n\r\n"),
@@ -42,11 +45,12 @@ func serveTLS(c tls.Certificate) fake.Image {
 		_ = (&http.Server{Handler: http.NotFoundHandler()}).Serve(tls.NewListener(l,
 			&tls.Config{
 				Certificates: []tls.Certificate{c}, MinVersion: tls.VersionTLS12,
-			})) //nolint:gosec // until the listener is closed
+			})) // returns when the listener is closed
 	}
 }
 
-// answers reads a request, says something and leaves.
+// fixedReplyImage returns an application that reads a request, writes text and
+// closes the connection.
 func fixedReplyImage(text string) fake.Image {
 	return func(_ *fake.Pod, l net.Listener) {
 		serveEach(l, func(c net.Conn) {
@@ -83,7 +87,8 @@ func respondAndWait(text string) fake.Image {
 	}
 }
 
-// serveEach calls serve for each connection of l, and then closes the connection.
+// serveEach calls serve for each connection of l, and then closes the
+// connection.
 func serveEach(l net.Listener, serve func(net.Conn)) {
 	for {
 		c, err := l.Accept()

@@ -9,7 +9,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// table is a file of testdata: a mesh, what is applied to it when it runs, and the troubles in it.
+// A failureTable is one file of testdata. It holds a mesh, the manifests to
+// apply once the mesh is running, and the expected failures.
 type failureTable struct {
 	meshConfig, manifests string
 	laterManifests        string
@@ -17,7 +18,7 @@ type failureTable struct {
 	rows                  []failureRow
 }
 
-// row is one kind of trouble:
+// A failureRow describes one kind of failure:
 //
 //	A Service whose selector matches no pod.
 //	ask      GET orders:80/ => 503
@@ -25,18 +26,21 @@ type failureTable struct {
 //	reason   its selector matches no pod
 //	look at  selector of Service orders.default
 //
-// ask is a request as package fake's fixtures have it; there may be several. reason and "look at" are parts of what is said. A denial has the policy in the place of the cause, and what is
-// wrong with a part of the configuration the problem.
+// Each "ask" line is a request in the fixture format of package fake, and there
+// may be several. The "reason" and "look at" lines are substrings of the
+// proxy's report. A denial has a "policy" line instead of "cause", and a
+// configuration problem has a "problem" line.
 type failureRow struct {
 	title                  string
 	requests               []string
 	cause, policy, problem string
 	reason, hint           string
-	// application is the status of a response that the application sent, for rows
-	// that are neither failures nor denials.
+	// application is the status of a response that the application sent, for
+	// rows that are neither failures nor denials.
 	application string
-	// service, if set, is the Service that the client called, as NAME.NAMESPACE. The
-	// log, /top and /tap must all show the request under it.
+	// service, if set, is the Service that the client called, as
+	// NAME.NAMESPACE. The log, /top and /tap must all show the request under
+	// it.
 	service string
 	// backend and rewrittenPath are what /tap must show next to the request.
 	backend, rewrittenPath string

@@ -19,7 +19,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// The troubles of the waypoint itself: they have no request, and last.
+// TestWaypointProblemsAreReported verifies the reports for problems of the
+// waypoint itself, which persist and belong to no single request.
 func TestWaypointProblemsAreReported(t *testing.T) {
 	log := &logRecorder{}
 	m := fake.Start(t, fake.Options{LogHandler: slog.NewTextHandler(log, nil)})
@@ -29,14 +30,16 @@ func TestWaypointProblemsAreReported(t *testing.T) {
 		fake.Eventually(t, r.title, func() error { return w.checkReports(&r) })
 	}
 
-	other, err := testmesh.NewCA() // the mesh's CA was changed, and this client has the new one alone
+	// Simulate a change of the mesh's CA, after which this client has only the
+	// new root.
+	other, err := testmesh.NewCA()
 	testutil.NoError(t, err)
 	client, err := other.Issue("default", "sleep")
 	testutil.NoError(t, err)
 	cfg := client.TLSConfig("")
 	dial := func() {
 		if c, err := tls.Dial("tcp", m.Server.ListenAddrs()[0].String(), cfg); err == nil {
-			_, _ = io.ReadAll(c) // it is refused after the handshake
+			_, _ = io.ReadAll(c) // the proxy rejects it after the handshake
 			_ = c.Close()
 		}
 	}
@@ -45,7 +48,7 @@ func TestWaypointProblemsAreReported(t *testing.T) {
 		title: "clients do not trust the waypoint", problem: "clients_refused",
 		reason: "clients reject the waypoint's certificate", hint: "the same root certificate",
 	})
-	cfg.VerifyConnection = nil // one that trusts everybody
+	cfg.VerifyConnection = nil // the client now trusts any server
 	dial()
 	expectReport(w, failureRow{
 		title: "the waypoint does not trust its clients", problem: "clients_refused",
@@ -60,7 +63,7 @@ func TestWaypointProblemsAreReported(t *testing.T) {
 		Logger:  slog.New(slog.NewTextHandler(late, nil)),
 	})
 	testutil.NoError(t, err)
-	go func() { _ = s.Run(t.Context()) }() // ends with the test
+	go func() { _ = s.Run(t.Context()) }() // runs until the test ends
 	expectReport(&observedMesh{m, late, startAdmin(t, s)}, failureRow{
 		title: "no certificate yet", problem: "certificate", reason: "no workload certificate has been issued",
 		hint: "Check the logs of istiod",
@@ -73,7 +76,9 @@ func TestWaypointProblemsAreReported(t *testing.T) {
 	})
 }
 
-// Forty services fail alike, again and again. A new cause has its line at once all the same.
+// TestNewCauseIsLoggedImmediately verifies that a failure with a new cause is
+// logged immediately, even while forty services keep failing with another
+// cause.
 func TestNewCauseIsLoggedImmediately(t *testing.T) {
 	var manifests strings.Builder
 	for i := range 40 {

@@ -15,16 +15,17 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/reference"
 )
 
-// refusal is who refuses a configuration.
+// rejectedBy identifies the implementations that reject a configuration.
 type rejectedBy uint8
 
 const (
 	rejectedByNeither rejectedBy = iota
 	rejectedByBoth
-	rejectedByAuthzOnly // and that is named in authz
+	rejectedByAuthzOnly // documented in package authz
 )
 
-// TestAcceptance compares which configurations are taken at all. What Envoy refuses, authz refuses too.
+// TestConfigAcceptance compares which configurations Envoy and authz accept. It
+// verifies that authz rejects everything that Envoy rejects.
 func TestConfigAcceptance(t *testing.T) {
 	header := func(match string) string { return `{"header": {"name": "x-a", ` + match + `}}` }
 	regex := func(expr string) string { return header(`"string_match": {"safe_regex": {"regex": "` + expr + `"}}`) }
@@ -74,8 +75,9 @@ func TestConfigAcceptance(t *testing.T) {
 	}
 }
 
-// takes reports whether Envoy takes a set. Some refusals it only logs when it has not logged too many of late: then the time that
-// it takes to load any other is waited for.
+// envoyAccepts reports whether Envoy accepts s, and returns the reason if it
+// does not. Envoy rate-limits the logging of some rejections, so a set that has
+// not loaded within the time that any valid set needs also counts as rejected.
 func envoyAccepts(t *testing.T, s *pair.Set) (bool, string) {
 	t.Helper()
 	e := sharedEnvoy(t)
@@ -89,7 +91,7 @@ func envoyAccepts(t *testing.T, s *pair.Set) (bool, string) {
 	case !errors.As(err, &rejected) && ctx.Err() == nil:
 		t.Fatal(err)
 	}
-	if err := e.Load(context.Background(), nil); err != nil { // it goes on with others
+	if err := e.Load(context.Background(), nil); err != nil { // Envoy must still accept other sets
 		t.Fatal(err)
 	}
 	return false, err.Error()

@@ -8,8 +8,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/pair"
 )
 
-// compare holds authz's answer against Envoy's. Where they differ for deliberate reasons it returns those. An empty
-// difference means that all is well.
+// compareOutcomes evaluates view with authz and compares the outcome with
+// Envoy's. If they differ deliberately, it returns the responsible exceptions.
+// Otherwise, difference describes the mismatch, or is empty if the outcomes
+// agree.
 func compareOutcomes(
 	s *pair.Set, c *pair.CompiledSet, view *authz.Request, envoy pair.Outcome, explain bool,
 ) (exceptions oracle.Exception, difference string) {
@@ -27,8 +29,10 @@ func compareOutcomes(
 	return exceptions, ""
 }
 
-// explained finds the exceptions that make the difference: the oracle has to say what Envoy said without them, and what authz
-// said with them, and each one that is named changes the answer.
+// explainDifference returns the exceptions that account for the difference
+// between authz's outcome ours and the outcome envoy. It returns false unless
+// the oracle matches Envoy without exceptions and matches authz with all of
+// them. Each returned exception changes the oracle's outcome.
 func explainDifference(s *pair.Set, view *authz.Request, ours, envoy pair.Outcome) (oracle.Exception, bool) {
 	if oracle.Decide(s, view, 0) != envoy || oracle.Decide(s, view, oracle.AllExceptions) != ours {
 		return 0, false

@@ -35,7 +35,8 @@ func TestHTTPDecisionsMatchEnvoy(t *testing.T) {
 	}
 }
 
-// TCP sessions cost a connection each, so there are fewer: a twentieth.
+// TestTCPDecisionsMatchEnvoy compares only a twentieth of the requested number
+// of pairs, because each TCP session needs a new connection.
 func TestTCPDecisionsMatchEnvoy(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Hour)
 	defer cancel()

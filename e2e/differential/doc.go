@@ -1,24 +1,35 @@
-// Package differential asks authz and a real Envoy the same questions and compares what they say: the verdict, and the policy
-// that is named for it.
+// Package differential evaluates the same policies and requests with authz and
+// with a real Envoy. It compares their decisions and the policies that they
+// name as the cause.
 //
-// A question is a pair of policies (the RBAC filters of a chain, in their order) and a request on a connection. Pairs are made
-// by generators from a seed, aimed at the edges of the policies' own constants. The parts are
+// Each test case is a pair: a policy set (the RBAC filters of one chain, in
+// order) and a request on a connection. Generators derive the pairs from a seed
+// and aim the requests at the boundaries of the constants in the policies. The
+// subpackages are:
 //
-//   - pair: sets, requests and connections; a request's form on the wire, and what a filter sees of it
-//   - gen: the generators, for AuthorizationPolicy objects and for RBAC protobufs, and for requests
-//   - oracle: a plain reading of the RBAC protobufs as Envoy means them, with each deliberate difference of authz as a switch
-//   - shrink: makes a failing pair small
+//   - pair: policy sets, requests and connections, including a request's wire
+//     format and the attributes that a filter sees
+//   - gen: generators for AuthorizationPolicy objects, RBAC protobufs and
+//     requests
+//   - oracle: a simple interpreter of the RBAC protobufs with Envoy's
+//     semantics, and a switch for each deliberate difference of authz
+//   - shrink: minimizes a failing pair
 //   - reference: drives the real Envoy
 //
-// All but the last are pure and tested without an Envoy.
+// All but the last are free of I/O and are tested without Envoy.
 //
-// # What counts as a difference
+// # Accepted differences
 //
-// authz is safer than Envoy in a few listed cases ([oracle.Exceptions]). Where the two disagree, the disagreement is explained
-// only if the oracle without any exception says exactly what Envoy said, and the oracle with the exceptions says exactly what
-// authz said, policy names and shadow results included. So an exception cannot hide another difference, and each is counted.
-// Everything else fails the test, is made small, and is printed as a fixture of authz/rbac.
+// authz is safer than Envoy in a few documented cases
+// ([oracle.ExceptionNames]). A disagreement is accepted only if the oracle
+// without exceptions matches Envoy exactly and the oracle with all exceptions
+// matches authz exactly, including policy names and shadow results. An
+// exception therefore cannot hide another difference, and each use of one is
+// counted. Any other disagreement fails the test, is minimized, and is printed
+// as a fixture for authz/rbac.
 //
-// What Envoy itself refuses as malformed (400) is no pair, and is counted apart. That the request was seen alike is checked on
-// every pair: Envoy echoes the path, authority, method, scheme and remote address that its filters saw.
+// A request that Envoy rejects as malformed (status 400) does not count as a
+// pair and is tallied separately. For every pair, the test also checks that
+// both sides saw the same request: Envoy echoes the path, authority, method,
+// scheme and remote address that its filters saw.
 package differential

@@ -16,7 +16,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/reference"
 )
 
-// TestExceptions shows every deliberate difference on both sides: what Envoy does, what authz does instead.
+// TestDeliberateDifferences verifies, for every deliberate difference, both
+// Envoy's decision and the different decision of authz.
 func TestDeliberateDifferences(t *testing.T) {
 	twice := func(name, first, second string) []pair.HeaderLine {
 		return []pair.HeaderLine{{Name: name, Value: first}, {Name: name, Value: second}}
@@ -26,7 +27,7 @@ func TestDeliberateDifferences(t *testing.T) {
 		action         rbacv3.RBAC_Action
 		principal      string
 		lines          []pair.HeaderLine
-		envoy, ours    bool // allowed
+		envoy, ours    bool // whether each allows the request
 		exception      oracle.Exception
 	}{
 		{"an ALLOW of one of two values", "base", rbacv3.RBAC_ALLOW,
@@ -119,7 +120,8 @@ func TestDeliberateDifferences(t *testing.T) {
 	}
 }
 
-// connTo is a plain connection to a listener.
+// plainConnTo returns a connection to the named listener, without a PROXY
+// header or a client certificate.
 func plainConnTo(listener string) *pair.Conn {
 	loopback := netip.MustParseAddr("127.0.0.1")
 	i := slices.IndexFunc(pair.Listeners, func(l pair.Listener) bool { return l.Name == listener })
@@ -130,7 +132,8 @@ func plainConnTo(listener string) *pair.Conn {
 	return c
 }
 
-// ask asks a real Envoy, one for all tests of the process.
+// envoyOutcome loads s into the shared Envoy and returns its outcome for r on
+// the connection c.
 func envoyOutcome(t *testing.T, s *pair.Set, c *pair.Conn, r *pair.Request) pair.Outcome {
 	t.Helper()
 	ctx := context.Background()

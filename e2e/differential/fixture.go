@@ -13,7 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/pair"
 )
 
-// fixture writes a pair in the form of the text fixtures of authz/rbac, to be pasted there.
+// formatFixture formats a pair as a text fixture that can be pasted into the
+// test data of authz/rbac.
 func formatFixture(s *pair.Set, r *pair.Request, view *authz.Request) string {
 	var b strings.Builder
 	for i, f := range s.Filters {
@@ -81,7 +82,7 @@ func asJSON(m proto.Message) string {
 
 func asYAML(m proto.Message) string {
 	b, err := yaml.JSONToYAML([]byte(asJSON(m)))
-	if err != nil { // YAML does not take every character
+	if err != nil { // YAML does not allow every character
 		return asJSON(m) + "\n"
 	}
 	return string(b)

@@ -17,14 +17,16 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/reference"
 )
 
-// others are headers that a client may send and that Envoy does not keep on one line, although one might think so.
+// nonInlineHeaders lists request headers whose repeated lines Envoy does not
+// join, although one might expect it to.
 var nonInlineHeaders = strings.Fields("accept-language cookie forwarded from host-x max-forwards " +
 	"proxy-authorization range x-real-ip x-b3-traceid traceparent " +
 	"tracestate baggage access-control-allow-origin grpc-status x-envoy-peer-metadata date server set-cookie " +
 	"location etag vary x-envoy-original-dst-host " +
 	"sec-websocket-key x-amzn-trace-id x-cloud-trace-context x-ot-span-context x-envoy-original-method x-a")
 
-// TestOneLine asks Envoy, header by header, whether it joins two lines into one.
+// TestInlineHeadersMatchEnvoy verifies, for each header, that the oracle and
+// authz agree with Envoy on whether repeated lines are joined into one.
 func TestInlineHeadersMatchEnvoy(t *testing.T) {
 	names := slices.Concat(oracle.InlineHeaders, nonInlineHeaders)
 	var sets []*pair.Set

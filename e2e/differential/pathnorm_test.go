@@ -15,12 +15,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/reference"
 )
 
-// modes are the listeners with Istio's four settings of pathNormalization.
+// normalizationModes maps listener names to Istio's four pathNormalization
+// settings.
 var normalizationModes = map[string]string{
 	"none": "NONE", "base": "BASE", "merge": "MERGE_SLASHES", "decode": "DECODE_AND_MERGE_SLASHES",
 }
 
-// TestPathNormalization asks Envoy for the path that its filters see, in all modes of Istio, and holds authz/pathnorm against it.
+// TestPathNormalization verifies that authz/pathnorm produces the same path
+// that Envoy's filters see, in each of Istio's normalization modes.
 func TestPathNormalization(t *testing.T) {
 	ctx := context.Background()
 	e := sharedEnvoy(t)
@@ -60,7 +62,7 @@ func TestPathNormalization(t *testing.T) {
 					if ok {
 						t.Errorf("%q: envoy cannot normalise it, pathnorm says %q", q.Request.Target, view.Path)
 					}
-				default: // refused by the parser, whatever the mode: not a path
+				default: // rejected by the parser in every mode
 					rejected[reason]++
 				}
 			})
@@ -75,8 +77,10 @@ func TestPathNormalization(t *testing.T) {
 	}
 }
 
-// targets are every byte, as it is and escaped in both spellings, in the places where it may matter, and all the ways in which
-// dots, slashes, escapes, parameters, fragments and queries may stand together.
+// pathTestTargets returns request targets that contain every byte, both
+// literally and percent-encoded in upper and lower case, in each position where
+// it may matter. It also returns all combinations of dots, slashes, escapes,
+// parameters, fragments and queries.
 func pathTestTargets() []string {
 	var all []string
 	for b := range 256 {

@@ -16,13 +16,14 @@ import (
 )
 
 const (
-	setsPerLoad        = 400 // one route configuration of Envoy's
+	setsPerLoad        = 400 // sets per Envoy route configuration
 	requestsPerSet     = 50
-	connsPerLoad       = 32 // each of other addresses, to one of the listeners
-	maxConcurrentConns = 16 // connections at a time; Envoy has one worker
+	connsPerLoad       = 32 // with random addresses and listeners
+	maxConcurrentConns = 16 // Envoy has a single worker
 )
 
-// Failure is a pair on which authz and Envoy differ, without a deliberate reason.
+// A Failure is a pair for which authz and Envoy differ in a way that no
+// exception explains.
 type Failure struct {
 	Set         *pair.Set
 	Request     *pair.Request
@@ -30,16 +31,19 @@ type Failure struct {
 	Description string
 }
 
-// Report counts pairs.
+// A Report holds the statistics and failures of a differential run.
 type Report struct {
 	Pairs, Sets int
-	// Denied and Named count the pairs that Envoy denied, and those for which it named a policy.
+	// Denied is the number of pairs that Envoy denied. WithMatchedPolicy is the
+	// number for which it named a matching policy.
 	Denied, WithMatchedPolicy int
-	// Malformed counts, by Envoy's reason, the requests that it did not let come to its filters.
+	// Malformed counts the requests that Envoy rejected before they reached its
+	// filters, by Envoy's reason.
 	Malformed map[string]int
-	// Explained counts pairs with a deliberate difference.
+	// DeliberateDifferences counts the pairs whose difference is explained, by
+	// exception.
 	DeliberateDifferences map[oracle.Exception]int
-	// Failures are the first that were met; Failed is how many there were.
+	// Failures holds the first few failures. FailureCount is the total number.
 	Failures     []Failure
 	FailureCount int
 
@@ -50,10 +54,11 @@ func newReport() *Report {
 	return &Report{Malformed: map[string]int{}, DeliberateDifferences: map[oracle.Exception]int{}}
 }
 
-// keep is how many failures a report has.
+// maxFailures is the number of failures that a report keeps.
 const maxFailures = 8
 
-// HTTP compares pairs over HTTP, at least as many as asked for.
+// CompareHTTP compares authz with e on at least the given number of HTTP pairs,
+// generated from seed. It stops early after maxFailures failures.
 func CompareHTTP(ctx context.Context, e *reference.Envoy, seed uint64, pairs int) (*Report, error) {
 	r := newReport()
 	for load := uint64(0); r.Pairs < pairs && r.FailureCount < maxFailures; load++ {
@@ -72,7 +77,9 @@ func CompareHTTP(ctx context.Context, e *reference.Envoy, seed uint64, pairs int
 	return r, nil
 }
 
-// TCP compares TCP sessions with network filters, at least as many as asked for.
+// CompareTCP compares authz with Envoy's network filters on at least the given
+// number of TCP sessions, generated from seed. It stops early after maxFailures
+// failures.
 func CompareTCP(ctx context.Context, seed uint64, pairs int) (*Report, error) {
 	r := newReport()
 	for load := uint64(0); r.Pairs < pairs && r.FailureCount < maxFailures; load++ {
@@ -101,7 +108,9 @@ func CompareTCP(ctx context.Context, seed uint64, pairs int) (*Report, error) {
 	return r, nil
 }
 
-// makeSets makes the sets of one load: half of them by each generator.
+// generateSets generates and compiles the policy sets for one Envoy
+// configuration. Half are raw RBAC protobufs, and half are translated from
+// AuthorizationPolicy objects.
 func generateSets(seed, load uint64, network bool) ([]*pair.Set, []*pair.CompiledSet, error) {
 	var sets []*pair.Set
 	var compiled []*pair.CompiledSet
@@ -156,7 +165,8 @@ func (r *Report) runLoad(
 	return group.Wait()
 }
 
-// check compares one pair.
+// checkReply compares Envoy's reply to one HTTP request with authz's outcome,
+// and records the result in r.
 func (r *Report) checkReply(
 	c *pair.Conn, port uint16, s *pair.Set, compiled *pair.CompiledSet, request *pair.Request, reply *reference.Reply,
 ) {
@@ -182,7 +192,8 @@ func (r *Report) checkReply(
 	r.recordPair(s, compiled, request, c, view, envoy)
 }
 
-// compare counts a pair of which Envoy's answer is known.
+// recordPair compares authz's outcome for one pair with the outcome envoy, and
+// updates the statistics in r.
 func (r *Report) recordPair(
 	s *pair.Set, compiled *pair.CompiledSet, request *pair.Request, c *pair.Conn, view *authz.Request,
 	envoy pair.Outcome,
@@ -212,7 +223,8 @@ func (r *Report) recordPair(
 	})
 }
 
-// fail keeps one failure of a set, since they are often the same.
+// recordFailure counts a failure. It keeps only the first of consecutive
+// failures for one set, because they often have the same cause.
 func (r *Report) recordFailure(s *pair.Set, request *pair.Request, c *pair.Conn, description string) {
 	r.withLock(func() {
 		if r.FailureCount++; len(r.Failures) < maxFailures &&
@@ -228,7 +240,7 @@ func (r *Report) withLock(f func()) {
 	f()
 }
 
-// String is a few lines for people.
+// String returns a human-readable summary of the report.
 func (r *Report) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%d pairs with %d sets: %d denied, %d with a policy named; %d differ without a reason\n", r.Pairs,

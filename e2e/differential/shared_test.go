@@ -12,7 +12,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/reference"
 )
 
-// start runs the Envoy that the tests share: they ask one after the other.
+// startSharedEnvoy starts the Envoy that all tests share, on the first call.
+// The tests must use it sequentially.
 var startSharedEnvoy = sync.OnceValues(func() (*reference.Envoy, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	defer cancel()

@@ -8,8 +8,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/shrink"
 )
 
-// Shrink makes the failure's pair small: the smallest that was found on which authz and Envoy still differ on the same
-// connection.
+// Shrink replaces the failure's pair with the smallest one it finds for which
+// authz and Envoy still differ on the same connection.
 func (f *Failure) Shrink(ctx context.Context, e *reference.Envoy) error {
 	p, err := shrink.Shrink(shrink.Pair{Set: f.Set, Request: f.Request}, setsPerLoad,
 		func(candidates []shrink.Pair) (int, error) {
@@ -51,14 +51,15 @@ func firstFailure(
 	return first, description, err
 }
 
-// Fixture tells of the failure in a form that can be pasted into authz/rbac's fixtures.
+// FormatFixture returns the failure as a text fixture for authz/rbac.
 // listenPort is the port of the connection's listener.
 func (f *Failure) FormatFixture(listenPort uint16) string {
 	view, _ := f.Request.View(f.Conn, listenPort)
 	return formatFixture(f.Set, f.Request, view)
 }
 
-// ShrinkTCP is Shrink for a TCP session. It starts an Envoy for each round.
+// ShrinkTCP is like [Failure.Shrink] for a TCP session. It starts a new Envoy
+// for each round.
 func (f *Failure) ShrinkTCP(ctx context.Context) error {
 	p, err := shrink.Shrink(shrink.Pair{Set: f.Set, Request: f.Request}, setsPerLoad,
 		func(candidates []shrink.Pair) (int, error) {

@@ -1,2 +1,3 @@
-// Package extensions builds the program of docs/guides/extensions.md as its readers would, in a module of its own, and tries it in the demo.
+// Package extensions builds the example program of docs/guides/extensions.md in
+// a separate module, as a reader of the guide would, and tests it in the demo.
 package extensions

@@ -16,15 +16,18 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// named is a block of Markdown with a file name after its language.
+// namedCodeBlock matches a Markdown code block that has a file name after its
+// language.
 var namedCodeBlock = regexp.MustCompile("(?ms)^```[a-z]+ ([a-z.]+)$\n(.*?)^```$")
 
-// The program that the document begins with has its filter in the demo, for the Service that the WasmPlugin names.
+// TestGuideExampleRunsInDemo verifies that the first program in the extensions
+// guide applies its filter, in the demo, to the Service that the WasmPlugin
+// names.
 func TestGuideExampleRunsInDemo(t *testing.T) {
 	root, err := filepath.Abs("../..")
 	testutil.NoError(t, err)
 	read := func(name string) string {
-		b, err := os.ReadFile(filepath.Join(root, name)) //nolint:gosec // of the project
+		b, err := os.ReadFile(filepath.Join(root, name)) // a file in this repository
 		testutil.NoError(t, err)
 		return string(b)
 	}
@@ -32,7 +35,9 @@ func TestGuideExampleRunsInDemo(t *testing.T) {
 	write := func(name, text string) {
 		testutil.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 	}
-	// In a workspace our module has no version, as in its own folder: so what is compiled there serves here.
+	// In a workspace, the gowaypoint module has no version, just as in its own
+	// directory. The build can therefore reuse the packages that were compiled
+	// there.
 	language := regexp.MustCompile(`(?m)^go .*\n`).FindString(read("go.mod"))
 	write("go.mod", "module example.com/reader\n"+language)
 	write("go.work", fmt.Sprintf("%suse .\nuse %q\n", language, root))
@@ -46,14 +51,14 @@ func TestGuideExampleRunsInDemo(t *testing.T) {
 	}
 
 	demo := exec.Command(filepath.Join(dir, "reader"), "demo", "-f", "plugin.yaml", "--listen",
-		"127.0.0.1:0") //nolint:gosec // it has just been built
+		"127.0.0.1:0") // the binary built above
 	demo.Dir = dir
 	out, err := demo.StdoutPipe()
 	testutil.NoError(t, err)
 	testutil.NoError(t, demo.Start())
 	defer func() {
 		_ = demo.Process.Signal(os.Interrupt)
-		_ = demo.Wait() // it ends by the signal
+		_ = demo.Wait() // exits because of the signal
 	}()
 	var entry string
 	for lines := bufio.NewScanner(out); entry == "" && lines.Scan(); {
@@ -61,7 +66,8 @@ func TestGuideExampleRunsInDemo(t *testing.T) {
 			entry = strings.TrimSpace(at)
 		}
 	}
-	go func() { _, _ = bufio.NewReader(out).WriteTo(new(strings.Builder)) }() // so that it can write on
+	// Drain the pipe so that the demo can write.
+	go func() { _, _ = bufio.NewReader(out).WriteTo(new(strings.Builder)) }()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	for tenant, want := range map[string]int{"": http.StatusBadRequest, "a": http.StatusOK} {

@@ -11,25 +11,29 @@ import (
 	"sync"
 )
 
-// AccessLog is the path of the access log of all waypoints of the process: istiod keeps the file logger that it made first for
-// good. Request ids tell the lines apart.
+// AccessLogPath returns the path of the access log that all waypoints in this
+// process share. They cannot have separate logs, because istiod permanently
+// caches the first file logger that it creates. Tests tell the lines apart by
+// request ID.
 var AccessLogPath = sync.OnceValue(func() string {
 	return filepath.Join(os.TempDir(), fmt.Sprintf("waypoint-access-%d.log", os.Getpid()))
 })
 
-// logReader follows [AccessLog]. It reads each line once: the file has the lines of hundreds of meshes.
+// An accessLogReader follows the file at [AccessLogPath]. It reads each line
+// only once, because the file holds the lines of hundreds of meshes.
 type accessLogReader struct{ offset int64 }
 
-// logFromNow leaves out what has been written so far.
+// tailAccessLog returns a reader that skips everything written so far.
 func tailAccessLog() accessLogReader {
 	info, err := os.Stat(AccessLogPath())
-	if err != nil { // nobody has written yet
+	if err != nil { // the log does not exist yet
 		return accessLogReader{}
 	}
 	return accessLogReader{info.Size()}
 }
 
-// next returns the lines that have begun and ended since the last call.
+// readNewLines returns the complete lines that were written since the previous
+// call, parsed as JSON objects.
 func (r *accessLogReader) readNewLines() ([]map[string]any, error) {
 	f, err := os.Open(AccessLogPath())
 	if os.IsNotExist(err) {
@@ -39,7 +43,8 @@ func (r *accessLogReader) readNewLines() ([]map[string]any, error) {
 		return nil, err
 	}
 	defer func() { _ = f.Close() }()
-	// With the byte before, the first line is what is left of one that began earlier: its end, at least.
+	// Start one byte early. The first line read is then always the remainder of
+	// an earlier line, or at least its newline, and can be dropped.
 	from := max(r.offset-1, 0)
 	text, err := io.ReadAll(io.NewSectionReader(f, from, math.MaxInt64-from))
 	if err != nil {

@@ -11,14 +11,18 @@ import (
 	"time"
 )
 
-// attribute is something that an AuthorizationPolicy can ask about, with a value that requests of the pod sleep have, and one that they
-// don't.
+// A policyAttribute is an attribute that an AuthorizationPolicy can match. It
+// has one value that matches requests from the pod sleep and one that does not.
 type policyAttribute struct {
-	name                      string // of the field; with brackets or a dot it is the key of a condition
-	matchingValue, otherValue string // YAML lists; VIP is the service's address
-	httpOnly                  bool   // of requests alone
-	tlsOnly                   bool   // of connections that begin with TLS, alone
-	// remote: which address the value has where a gateway names the client: "peer" that of the pod, "client" the one in x-forwarded-for.
+	// name is the policy field or, if it contains brackets or a dot, the key of
+	// a condition.
+	name                      string
+	matchingValue, otherValue string // YAML lists; VIP is the service address
+	httpOnly                  bool   // applies only to HTTP requests
+	tlsOnly                   bool   // applies only to TLS connections
+	// remoteAddrKind specifies which address matchingValue covers when a
+	// gateway forwards a client's request: "peer" for the pod's address, or
+	// "client" for the address in x-forwarded-for.
 	remoteAddrKind string
 }
 
@@ -65,7 +69,8 @@ var policyAttributes = []policyAttribute{
 	{name: "connection.sni", matchingValue: "[shop.example]", otherValue: "[other.example]", tlsOnly: true},
 }
 
-// rule is a rule that asks for the value, or with not for anything else.
+// rule returns a policy rule, as YAML, that matches the attribute against
+// value. If not is true, the rule matches any other value.
 func (a *policyAttribute) rule(value string, not bool) string {
 	name := a.name
 	switch {
@@ -84,7 +89,8 @@ func (a *policyAttribute) rule(value string, not bool) string {
 	return fmt.Sprintf("{from: [{source: {%s: %s}}]}", name, value)
 }
 
-// ways are the ways in: where a client sends what.
+// trafficKinds lists the kinds of traffic that the test sends, each with its
+// service port.
 var trafficKinds = []struct {
 	name string
 	port int
@@ -93,10 +99,12 @@ var trafficKinds = []struct {
 	{"HTTP/1.1", 80, false}, {"HTTP/2", 81, true}, {"gateway", 80, false}, {"TCP", 90, false}, {"TLS", 443, false},
 }
 
-// guarded is a service with one policy.
+// A policyService is a Service with a single policy on one attribute.
 type policyService struct {
 	policyAttribute
-	deny, negated, usesMatchingValue bool // the policy's action; its field's form; whether the value is the requests'
+	// deny selects the action DENY. negated selects the not-form of the field.
+	// usesMatchingValue selects matchingValue over otherValue.
+	deny, negated, usesMatchingValue bool
 	ip                               string
 }
 
@@ -111,22 +119,26 @@ func (g *policyService) String() string {
 	return action + " " + g.rule(value, g.negated)
 }
 
-// passes says what has to come of a request.
+// wantAllowed reports whether the service's policy should allow traffic of the
+// given kind.
 func (g *policyService) wantAllowed(kind string) bool {
 	if g.httpOnly && (kind == "TCP" || kind == "TLS") {
-		return false // istiod leaves the condition out of a DENY, and the rule out of an ALLOW
+		// istiod drops an HTTP condition from a DENY policy, and the whole rule
+		// from an ALLOW policy.
+		return false
 	}
 	matches := g.usesMatchingValue && (!g.tlsOnly || kind == "TLS")
 	if behind := kind == "gateway"; g.remoteAddrKind == "client" || behind && g.remoteAddrKind == "peer" {
 		matches = matches && behind == (g.remoteAddrKind == "client")
 		if g.deny && !g.negated && g.usesMatchingValue && behind {
-			matches = true // a DENY sees both addresses
+			matches = true // a DENY policy matches both addresses
 		}
 	}
 	return (matches != g.negated) != g.deny
 }
 
-// TestAttributes asks services, each of which has one policy about one attribute, in every way in.
+// TestAuthorizationAttributes verifies the decision for every policy attribute
+// with every kind of traffic. Each service has one policy on one attribute.
 func TestAuthorizationAttributes(t *testing.T) {
 	var services []*policyService
 	var manifests []string
@@ -170,7 +182,9 @@ spec:
 	from := m.Client("sleep")
 	for _, kind := range trafficKinds {
 		t.Run(strings.ReplaceAll(kind.name, "/", ""), func(t *testing.T) {
-			defer from.hbonePool.Close() // one that gives up so many tunnels in so short a time is ended
+			// Use a new connection for each subtest, because the proxy closes a
+			// connection that resets too many tunnels in a short time.
+			defer from.hbonePool.Close()
 			for _, g := range services {
 				passed, err := reachesApplication(from, fmt.Sprintf("%s:%d", g.ip, kind.port), kind.name, kind.h2)
 				if err != nil || passed != g.wantAllowed(kind.name) {
@@ -181,16 +195,17 @@ spec:
 	}
 }
 
-// asks sends a request, or bytes, and tells whether they reach the application.
+// reachesApplication sends traffic of the given kind to addr and reports
+// whether it reaches the application.
 func reachesApplication(from *Pod, addr, kind string, h2 bool) (bool, error) {
 	if kind == "TCP" {
 		c, err := from.OpenTunnel(context.Background(), addr)
 		if err != nil {
-			return false, nil // reset so soon after the 200 that it was not seen
+			return false, nil // reset before the 200 was seen
 		}
 		defer func() { _ = c.Close() }()
 		_ = c.SetDeadline(time.Now().Add(10 * time.Second))
-		_, _ = io.WriteString(c, "x") // an error shows in what is read
+		_, _ = io.WriteString(c, "x") // an error shows up in the next read
 		n, _ := c.Read(make([]byte, 1))
 		return n > 0, nil
 	}
@@ -198,7 +213,7 @@ func reachesApplication(from *Pod, addr, kind string, h2 bool) (bool, error) {
 	defer c.CloseIdleConnections()
 	c.Transport.(*http.Transport).TLSClientConfig = &tls.Config{
 		InsecureSkipVerify: true, ServerName: "shop.example",
-	} //nolint:gosec // the application's own certificate
+	} // the application's test certificate
 	scheme := "http"
 	if kind == "TLS" {
 		scheme = "https"
@@ -214,7 +229,7 @@ func reachesApplication(from *Pod, addr, kind string, h2 bool) (bool, error) {
 	resp, err := c.Do(r)
 	if err != nil {
 		if kind == "TLS" {
-			return false, nil // closed
+			return false, nil // denied by closing the connection
 		}
 		return false, err
 	}

@@ -8,8 +8,8 @@ import (
 // maxBackgroundRequests limits the load that one "meanwhile" line generates.
 const maxBackgroundRequests = 20000
 
-// background runs a "meanwhile" or "aside" line on a separate client, while the
-// fixture continues with the next line.
+// startBackground runs a "meanwhile" or "aside" line on a separate client,
+// while the fixture continues with the next line.
 func (x *fixtureRunner) startBackground(r *requestLine) {
 	if x.stopBackground == nil {
 		x.stopBackground = make(chan struct{})

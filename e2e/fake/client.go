@@ -11,7 +11,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// Client returns the pod of that name as one that sends.
+// Client returns the named pod, prepared to send requests through the waypoint.
 func (m *Mesh) Client(name string) *Pod {
 	m.T.Helper()
 	p := m.Pods[name]
@@ -34,7 +34,8 @@ func (m *Mesh) Client(name string) *Pod {
 	return p
 }
 
-// Tunnel opens a CONNECT to an address of the mesh, on the pod's HBONE connection, as a ztunnel would; see package peer.
+// OpenTunnel sends a CONNECT request for authority on the pod's HBONE
+// connection, as ztunnel would, and returns the tunnel. See package hbonepeer.
 func (p *Pod) OpenTunnel(_ context.Context, authority string) (net.Conn, error) {
 	var fields [][2]string
 	if p.Baggage != "" {
@@ -48,7 +49,8 @@ func (p *Pod) OpenTunnel(_ context.Context, authority string) (net.Conn, error) 
 	return hbonepeer.Tunnel{Stream: s}, nil
 }
 
-// HTTP returns a client whose connections are tunnels to authority. h2 is prior knowledge.
+// HTTPClient returns an HTTP client whose connections are tunnels to authority.
+// If h2 is true, the client uses HTTP/2 with prior knowledge.
 func (p *Pod) HTTPClient(authority string, h2 bool) *http.Client {
 	c := hbonepeer.NewHTTPClient(func(ctx context.Context) (net.Conn, error) {
 		return p.OpenTunnel(ctx, authority)

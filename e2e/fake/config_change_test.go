@@ -15,7 +15,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// allow is a policy that lets two paths through.
+// allowPathPolicy returns an AuthorizationPolicy that allows only path and
+// /always.
 func allowPathPolicy(path string) string {
 	return `
 apiVersion: security.istio.io/v1
@@ -28,7 +29,8 @@ spec:
 `
 }
 
-// echoPod is pod echo-v2, ready or not.
+// echoPodManifest returns the manifest of the pod echo-v2 with the given
+// readiness.
 func echoPodManifest(ready bool) string {
 	return fmt.Sprintf(`
 apiVersion: v1
@@ -43,7 +45,8 @@ status:
 `, map[bool]string{true: "True", false: "False"}[ready])
 }
 
-// kept is a client with one connection; it counts the tunnels that it had to open.
+// A keepAliveClient is an HTTP client with a single connection. It counts the
+// tunnels that it opens.
 type keepAliveClient struct {
 	*http.Client
 	tunnels atomic.Int64
@@ -63,15 +66,18 @@ func (m *Mesh) newKeepAliveClient(pod, addr string, h2 bool) *keepAliveClient {
 	return k
 }
 
-// oneByOne speaks HTTP/1.1 in a tunnel until the waypoint ends that. Go's own transport gives a connection up when one of its goroutines is not scheduled for
-// 50 ms at the end of a request.
+// A singleConnTransport sends HTTP/1.1 requests over one tunnel until the
+// waypoint closes it. http.Transport is unsuitable, because it discards a
+// connection if one of its goroutines is not scheduled within 50 ms of the end
+// of a request.
 type singleConnTransport struct {
 	dial func(ctx context.Context, network, addr string) (net.Conn, error)
-	conn net.Conn // nil: the next request opens one
+	conn net.Conn // if nil, the next request dials
 	r    *bufio.Reader
 }
 
-// RoundTrip reads the body of the answer, too.
+// RoundTrip sends q and returns the response, whose body it has already read
+// and discarded.
 func (o *singleConnTransport) RoundTrip(q *http.Request) (a *http.Response, err error) {
 	if o.conn == nil {
 		if o.conn, err = o.dial(q.Context(), "tcp", q.Host); err != nil {
@@ -89,7 +95,7 @@ func (o *singleConnTransport) RoundTrip(q *http.Request) (a *http.Response, err 
 		a.Body = http.NoBody
 	}
 	if err != nil || a.Close {
-		_ = conn.Close() // it has ended
+		_ = conn.Close() // the connection is no longer usable
 		o.conn = nil
 	}
 	if err != nil {
@@ -108,9 +114,11 @@ func (k *keepAliveClient) get(path string) (int, error) {
 	return resp.StatusCode, err
 }
 
-// TestHundredChanges pushes a hundred changes of policies and endpoints while requests flow on connections that are kept. What
-// both the old and the new configuration allow never fails. Once the new verdict has been seen on one connection, every other gets
-// it with its next request, without a new tunnel.
+// TestConfigChangesUnderLoad pushes a hundred policy and endpoint changes while
+// requests flow on keep-alive connections. It verifies that a request allowed
+// by both the old and the new configuration never fails. Once one connection
+// has seen a new decision, every other connection must get that decision on its
+// next request, without a new tunnel.
 func TestConfigChangesUnderLoad(t *testing.T) {
 	t.Parallel()
 	m := Start(t, Options{Manifests: allowPathPolicy("/a")})
@@ -137,13 +145,13 @@ func TestConfigChangesUnderLoad(t *testing.T) {
 					t.Errorf("a request that every configuration allows got %d, %v", status, err)
 				}
 				requests.Add(1)
-				time.Sleep(time.Millisecond) // some are enough: others need the processors
+				time.Sleep(time.Millisecond) // leave CPU time for other tests
 			}
 		})
 	}
 	paths := []string{"/a", "/b"}
 	for change := range 100 {
-		if change%5 == 4 { // ready or not: the other pod is there
+		if change%5 == 4 { // the other pod always stays ready
 			m.Istiod.Apply(echoPodManifest(change%10 == 9))
 			continue
 		}
@@ -185,8 +193,9 @@ func TestConfigChangesUnderLoad(t *testing.T) {
 	}
 }
 
-// TestIstiodRestart: while istiod is away the waypoint goes on with what it has and says that it is ready; when istiod is back,
-// what has changed meanwhile arrives.
+// TestIstiodRestart verifies that the waypoint stays ready and keeps its
+// configuration while istiod is down, and that it receives the missed changes
+// when istiod returns.
 func TestIstiodRestart(t *testing.T) {
 	t.Parallel()
 	m := Start(t, Options{Manifests: allowPathPolicy("/a")})

@@ -6,7 +6,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 )
 
-// setDefaults fills in what an API server and a kubelet would, and istiod relies on.
+// setDefaults fills in the fields of o that an API server or a kubelet would
+// set and that istiod relies on.
 func setDefaults(o *unstructured.Unstructured) error {
 	switch o.GetKind() {
 	case "Pod":
@@ -24,7 +25,8 @@ func setDefaults(o *unstructured.Unstructured) error {
 	return nil
 }
 
-// routeRule sets the defaults of the CRDs of Gateway API.
+// setRouteRuleDefaults applies the defaults of the Gateway API CRDs to one rule
+// of a route of the given kind.
 func setRouteRuleDefaults(rule map[string]any, kind string) {
 	if kind == "HTTPRoute" && rule["matches"] == nil {
 		rule["matches"] = []any{map[string]any{}}
@@ -63,7 +65,8 @@ func setIfAbsent(m map[string]any, key string, value any) {
 	}
 }
 
-// podStatus says that a pod runs and is ready, unless its manifest says something else.
+// setPodStatusDefaults marks the pod o as running. It also marks the pod as
+// ready, unless the manifest specifies conditions.
 func setPodStatusDefaults(o *unstructured.Unstructured) error {
 	pod, err := toTyped[corev1.Pod](o)
 	if err != nil {

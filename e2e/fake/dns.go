@@ -14,26 +14,29 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// Names are what the DNS server of each mesh knows: addresses by name.
+// DefaultDNSRecords maps the names that the DNS server of every mesh resolves
+// to their addresses.
 var DefaultDNSRecords = map[string][]string{"api.outside.example": {"10.244.0.3"}}
 
-// nameTTL is what answers say of how long they hold, in seconds.
+// dnsTTL is the TTL of all DNS records, in seconds.
 const dnsTTL = 1
 
-// nameServer is the DNS server of a mesh.
+// dnsServer is the DNS server of a mesh.
 type dnsServer struct {
 	address string
 	records atomic.Pointer[map[string][]string]
 }
 
-// know replaces all names but [Names]. One without addresses is there, and has none.
+// setRecords replaces the server's records with [DefaultDNSRecords] plus names.
+// A name with an empty address list exists, but has no addresses.
 func (s *dnsServer) setRecords(names map[string][]string) {
 	known := maps.Clone(DefaultDNSRecords)
 	maps.Copy(known, names)
 	s.records.Store(&known)
 }
 
-// startDNS starts a DNS server, and returns a resolver that asks nobody else.
+// startDNS starts a DNS server with the records in names. It returns the server
+// and a resolver that queries only that server.
 func startDNS(t testing.TB, names map[string][]string) (*dnsServer, *net.Resolver) {
 	t.Helper()
 	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
@@ -42,8 +45,11 @@ func startDNS(t testing.TB, names map[string][]string) (*dnsServer, *net.Resolve
 	s.setRecords(names)
 	server := &dns.Server{PacketConn: conn, Handler: dns.HandlerFunc(func(w dns.ResponseWriter, q *dns.Msg) {
 		a := new(dns.Msg).SetReply(q)
-		a.RecursionAvailable = true                                                        // else an answer without addresses looks like one of a server that does not know the name
-		addresses, ok := (*s.records.Load())[strings.ToLower(trimDot(q.Question[0].Name))] // c-ares mixes letter cases, against forged answers
+		// Without this flag, a response with no addresses looks like one from a
+		// server that cannot resolve the name.
+		a.RecursionAvailable = true
+		// c-ares randomizes case against spoofing.
+		addresses, ok := (*s.records.Load())[strings.ToLower(trimDot(q.Question[0].Name))]
 		if !ok {
 			a.Rcode = dns.RcodeNameError
 		}
@@ -59,9 +65,9 @@ func startDNS(t testing.TB, names map[string][]string) (*dnsServer, *net.Resolve
 				a.Answer = append(a.Answer, &dns.AAAA{Hdr: head, AAAA: ip.AsSlice()})
 			}
 		}
-		_ = w.WriteMsg(a) // who asked asks again
+		_ = w.WriteMsg(a) // the client retries on failure
 	})}
-	go func() { _ = server.ActivateAndServe() }() // ends with Shutdown
+	go func() { _ = server.ActivateAndServe() }() // stopped by Shutdown
 	t.Cleanup(func() { _ = server.Shutdown() })
 	return s, &net.Resolver{PreferGo: true, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return (&net.Dialer{}).DialContext(ctx, "udp", s.address)

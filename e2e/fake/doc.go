@@ -1,15 +1,26 @@
-// Package fake runs a real waypoint.Server on what istiod makes of Kubernetes and Istio manifests, in one process.
+// Package fake runs a real waypoint.Server in one process with istiod, on the
+// configuration that istiod generates from Kubernetes and Istio manifests.
 //
-// [Start] takes YAML. istiod's own code, set up by its test server, turns it into xDS and serves that over gRPC; our Server takes
-// it as it would in a cluster. The pods of the manifests are there too: those with a service account can be clients, which open
-// real HBONE connections with a certificate of that account, and those with containers run an application, behind an HBONE
-// terminator if the pod is redirected to ztunnel. Clients are as sparing with credit as a ztunnel (package peer). Both ends of HBONE are made with
-// golang.org/x/net/http2 and crypto/tls, and so nothing of ours is on either side of the Server.
+// [Start] accepts the manifests as YAML. istiod's own code, set up through its
+// test server, converts them to xDS and serves the result over gRPC. The Server
+// consumes it as it would in a cluster.
 //
-// Addresses are virtual: the pod 10.a.b.c sends from the loopback address 127.a.b.c, which the Server is made to see as
-// 10.a.b.c, and what the Server dials is looked up among the pods.
+// The pods in the manifests are simulated too. A pod with a service account can
+// act as a client and opens real HBONE connections with a certificate for that
+// account. A pod with containers runs an application, behind an HBONE
+// terminator if the pod is redirected to ztunnel. Clients grant flow-control
+// credit as sparingly as ztunnel does (see package hbonepeer). Both HBONE peers
+// are built on golang.org/x/net/http2 and crypto/tls, so neither side of the
+// Server uses gowaypoint's own protocol code.
 //
-// Most tests are fixtures, testdata/*.txt: a paragraph that says what is shown and why, manifests on top of testdata/base.yaml,
-// and requests with what must come of them. fixture.go describes the form. Every fixture also fails when the field census of the
-// configuration has an entry that is refused, or one that is reported without a reason in fields.txt.
+// Addresses are virtual. The pod 10.a.b.c connects from the loopback address
+// 127.a.b.c, which the Server sees as 10.a.b.c. Addresses that the Server dials
+// are looked up among the pods.
+//
+// Most tests are fixtures in testdata/*.txt. A fixture has a paragraph that
+// explains its purpose, manifests that extend testdata/base.yaml, and requests
+// with their expected outcomes; fixture.go describes the format. A fixture also
+// fails if the unsupported-configuration report (the census) lists a field that
+// makes the proxy fail closed, or a reported field that has no reason in
+// fields.txt.
 package fake

@@ -14,13 +14,19 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 )
 
-// networkLabel puts a pod into a network of its own: from another one only gateways lead there.
+// networkLabel is the label that assigns a pod to a network. Pods on other
+// networks can reach that pod only through a gateway.
 const networkLabel = "topology.istio.io/network"
 
-// eastwest is a gateway into the network of its pod, as Istio's is in ambient mode. It takes a CONNECT for a service by its host name from a
-// waypoint, and joins it to the HBONE port of a pod of that service in its network. What passes is encrypted for that pod.
+// serveEastWestGateway simulates Istio's ambient east-west gateway for the
+// network of pod p. It accepts a waypoint's CONNECT request for a service's
+// host name and relays the tunnel to the HBONE port of one of the service's
+// pods on that network. The relayed bytes are encrypted for the destination
+// pod.
 //
-// A request that no waypoint has seen would go to the service's own waypoint there. This gateway has none, and refuses it.
+// A real gateway would send a request that has not passed a waypoint to the
+// service's local waypoint. This gateway has no local waypoint and rejects such
+// requests.
 func serveEastWestGateway(p *Pod, l net.Listener) {
 	id, err := p.mesh.ca.Issue(p.Namespace, p.ServiceAccount)
 	if err != nil {
@@ -52,22 +58,25 @@ func (p *Pod) handleGatewayConnect(w http.ResponseWriter, r *http.Request) {
 	w.WriteHeader(http.StatusServiceUnavailable)
 }
 
-// inNetwork is an address as pods of that network know it; "" is the waypoint's.
+// networkAddress returns address qualified by network, as a key of Mesh.hosts.
+// The empty network is the waypoint's.
 func networkAddress(network, address string) string {
 	return strings.TrimPrefix(network+"/"+address, "/")
 }
 
-// backend is a pod that answers for a port of a service.
+// A serviceEndpoint is a pod that serves a port of a service.
 type serviceEndpoint struct {
 	Network, IP string
-	Port        int32 // the application's
+	Port        int32 // the application's port
 }
 
-// podsOf returns the pods behind a service's host name and port, as ztunnel and the gateways between networks find them.
+// serviceEndpoints returns the pods behind authority, which is a service's host
+// name and port, as ztunnel and east-west gateways would find them.
 func (i *Istiod) serviceEndpoints(authority string) (out []serviceEndpoint) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	_ = forEachOfKind(i.objects, "Service", func(svc *corev1.Service) error { // they have been read before
+	// The objects were validated earlier.
+	_ = forEachOfKind(i.objects, "Service", func(svc *corev1.Service) error {
 		for _, port := range svc.Spec.Ports {
 			if authority != fmt.Sprintf("%s.%s.svc.cluster.local:%d", svc.Name, svc.Namespace, port.Port) {
 				continue
@@ -86,7 +95,9 @@ func (i *Istiod) serviceEndpoints(authority string) (out []serviceEndpoint) {
 	return out
 }
 
-// application finds what a CONNECT to this pod asks for: its address, or the name of a service that it is part of.
+// lookupApplication returns the real address of the application that a CONNECT
+// request to p refers to. authority is either the pod's address or the name of
+// a service that the pod belongs to.
 func (p *Pod) lookupApplication(authority string) (real string, ok bool) {
 	if real, ok = p.mesh.lookupHost("app " + authority); ok {
 		return real, true
@@ -99,7 +110,8 @@ func (p *Pod) lookupApplication(authority string) (real string, ok bool) {
 	return "", false
 }
 
-// serveHBONE takes the tunnels of a connection.
+// serveHBONE completes the TLS handshake on c and passes each HTTP/2 request to
+// connect.
 func (p *Pod) serveHBONE(c *tls.Conn, connect http.HandlerFunc) {
 	if err := c.HandshakeContext(context.Background()); err != nil {
 		p.mesh.T.Logf("pod %s: %v", p.Name, err)

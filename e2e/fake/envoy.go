@@ -24,10 +24,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// realEnvoy is a stock Envoy in the waypoint's place. What istiod sends to our Server is handed on to it, without what only Istio's own Envoy has, and so are
-// all changes: it keeps its connections over them, as in a cluster.
+// A realEnvoy is a stock Envoy that takes the place of the waypoint. It
+// receives the configuration that istiod sends to the Server, without Istio's
+// own extensions. It also receives all updates, so it keeps its connections
+// across changes, as it would in a cluster.
 //
-// Envoy dials addresses as they are. So the test runs in a network namespace in which all of 10.0.0.0/8 is local, and pods have their own addresses there.
+// Envoy dials pod addresses without translation. The test therefore runs in a
+// network namespace in which all of 10.0.0.0/8 is local, and the pods listen on
+// their own addresses.
 type realEnvoy struct {
 	mesh         *Mesh
 	process      *envoy.Process
@@ -36,7 +40,9 @@ type realEnvoy struct {
 	dnsAddr      string
 }
 
-// startEnvoy starts one when our Server has all that istiod has to say.
+// startEnvoy starts an Envoy that uses the DNS server at dns, and directs the
+// mesh's clients to it. The Server must already have received its complete
+// configuration from istiod.
 func (m *Mesh) startEnvoy(dns string) {
 	t := m.T
 	t.Helper()
@@ -69,7 +75,8 @@ func (m *Mesh) startEnvoy(dns string) {
 	e.waitForACKs()
 }
 
-// complete gives the bootstrap the test's DNS server and the waypoint's node.
+// completeBootstrap returns bootstrap with the test's DNS server and the
+// waypoint's node identity added.
 func (e *realEnvoy) completeBootstrap(bootstrap []byte) ([]byte, error) {
 	var b map[string]any
 	if err := json.Unmarshal(bootstrap, &b); err != nil {
@@ -89,7 +96,8 @@ func (e *realEnvoy) completeBootstrap(bootstrap []byte) ([]byte, error) {
 	return json.Marshal(b)
 }
 
-// follow waits until istiod has sent what a change made, and a real Envoy has it too.
+// syncEnvoy waits until istiod has pushed the latest change, and then forwards
+// the change to Envoy. It does nothing if the mesh has no Envoy.
 func (m *Mesh) syncEnvoy() {
 	if m.envoy != nil {
 		m.waitForStableConfig()
@@ -97,7 +105,8 @@ func (m *Mesh) syncEnvoy() {
 	}
 }
 
-// follow hands on what istiod has sent since, and returns when Envoy has answered.
+// syncResources sends the Server's current resources to Envoy and waits until
+// Envoy has acknowledged them.
 func (e *realEnvoy) syncResources() {
 	all, err := e.stockResources()
 	testutil.NoError(e.mesh.T, err)
@@ -120,7 +129,8 @@ func (e *realEnvoy) waitForACKs() {
 	})
 }
 
-// resources are those of our Server, in the form that a stock Envoy takes.
+// stockResources returns the Server's xDS resources in a form that a stock
+// Envoy accepts.
 func (e *realEnvoy) stockResources() ([]*discoveryv3.Resource, error) {
 	r := &testmesh.Resources{}
 	var err error
@@ -132,7 +142,7 @@ func (e *realEnvoy) stockResources() ([]*discoveryv3.Resource, error) {
 		}
 	}
 	for _, l := range r.Listeners {
-		if l["name"] == "connect_terminate" { // pods have port 15008 of their own
+		if l["name"] == "connect_terminate" { // pods also listen on port 15008
 			l["address"] = map[string]any{"socket_address": map[string]any{"address": waypointIP, "port_value": 15008}}
 			delete(l, "additional_addresses")
 		}
@@ -140,7 +150,7 @@ func (e *realEnvoy) stockResources() ([]*discoveryv3.Resource, error) {
 	r.AdaptToStockEnvoy()
 	names := map[string]bool{}
 	r.EachObject(func(o map[string]any) {
-		delete(o, "typed_dns_resolver_config") // the bootstrap's knows the test's names
+		delete(o, "typed_dns_resolver_config") // use the bootstrap's test resolver
 		if name, ok := o["name"].(string); ok && o["sds_config"] != nil {
 			names[name] = true
 		}
@@ -177,7 +187,9 @@ func (e *realEnvoy) stockResources() ([]*discoveryv3.Resource, error) {
 		}
 		out = append(out, &discoveryv3.Resource{Name: fmt.Sprint(o["name"]), Resource: x})
 	}
-	// Versions tell Envoy nothing here; the order of the map of names must not look like a change.
+	// Sort the resources of each type by name, so that the iteration order of
+	// the names map does not look like a change. Resource versions give Envoy
+	// no information here.
 	slices.SortStableFunc(out, func(a, b *discoveryv3.Resource) int {
 		if a.GetResource().GetTypeUrl() != b.GetResource().GetTypeUrl() {
 			return 0
@@ -187,7 +199,8 @@ func (e *realEnvoy) stockResources() ([]*discoveryv3.Resource, error) {
 	return out, nil
 }
 
-// resources are what our Server has of a type, as JSON objects.
+// resourcesAsJSON returns the Server's xDS resources with the type URL url, as
+// JSON objects.
 func (m *Mesh) resourcesAsJSON(url string) (out []map[string]any, err error) {
 	for _, entry := range m.Server.XDS().Snapshot(url).Entries {
 		r, ok := m.Server.XDS().Get(url, entry.Name)
@@ -208,7 +221,8 @@ func (m *Mesh) resourcesAsJSON(url string) (out []map[string]any, err error) {
 	return out, nil
 }
 
-// secret answers as Istio's agent and istiod do together; nil: there is none of that name.
+// lookupSecret returns the named SDS secret as istio-agent or istiod would
+// provide it. It returns nil if there is no such secret.
 func (m *Mesh) lookupSecret(name string, id *testmesh.Identity) (*tlsv3.Secret, error) {
 	inline := func(b []byte) *corev3.DataSource {
 		return &corev3.DataSource{Specifier: &corev3.DataSource_InlineBytes{InlineBytes: b}}
@@ -243,23 +257,25 @@ func (m *Mesh) lookupSecret(name string, id *testmesh.Identity) (*tlsv3.Secret, 
 	}
 	r, ok := m.Server.XDS().Get(xdsclient.TypeSecret, name)
 	if !ok {
-		return nil, nil //nolint:nilnil // as said
+		return nil, nil //nolint:nilnil // a missing secret is not an error
 	}
 	s := &tlsv3.Secret{}
 	return s, proto.Unmarshal(r.Bytes(), s)
 }
 
-// onEnvoy tells whether the tests of this process are Envoy's.
+// isEnvoyRun reports whether this process runs its tests against a real Envoy.
 func isEnvoyRun() bool { return os.Getenv(envoyRunEnvVar) != "" }
 
-// envEnvoy is set in the process that has a network namespace of its own; see TestFixturesOnEnvoy.
+// envoyRunEnvVar is the environment variable that is set in the child process
+// that has a dedicated network namespace; see TestFixturesOnEnvoy.
 const envoyRunEnvVar = "GOWAYPOINT_FIXTURES_ON_ENVOY"
 
-// giveAddresses makes all of 10.0.0.0/8 local in the network namespace that this process has.
+// addLocalRoutes makes all of 10.0.0.0/8 local in the network namespace of this
+// process.
 func addLocalRoutes() error {
 	for _, args := range [][]string{{"link", "set", "lo", "up"}, {"route", "add", "local", "10.0.0.0/8", "dev", "lo"}} {
 		if out, err := exec.Command("ip",
-			args...).CombinedOutput(); err != nil { //nolint:noctx,gosec // ends by itself; fixed arguments
+			args...).CombinedOutput(); err != nil { // short-lived, with fixed arguments
 			return fmt.Errorf("ip %s: %w: %s", strings.Join(args, " "), err, out)
 		}
 	}

@@ -20,16 +20,19 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// envChosen names the fixtures that a real Envoy carries out, as a regular expression; empty: all.
+// fixtureFilterEnvVar is the environment variable that selects the fixtures to
+// run against Envoy, as a regular expression. If it is empty, all fixtures run.
 const fixtureFilterEnvVar = "ON_ENVOY"
 
-// TestFixturesOnEnvoy has a real Envoy carry out fixtures, so that no expectation is a guess. Where it answers otherwise on purpose, the fixture says so: see fixture.go.
-// Each runs in a process with a network of its own, in which pods have their addresses.
+// TestFixturesOnEnvoy runs the fixtures against a real Envoy, so that their
+// expectations are known to match Envoy's behavior. A fixture declares any
+// intentional difference; see fixture.go. Each fixture runs in a process with a
+// dedicated network namespace, in which the pods have their real addresses.
 func TestFixturesOnEnvoy(t *testing.T) {
 	if isEnvoyRun() {
 		t.Fatal("this test starts itself")
 	}
-	if _, err := envoy.Binary(t.Context()); err != nil { // before there is no network
+	if _, err := envoy.Binary(t.Context()); err != nil { // download while the network is available
 		t.Fatal(err)
 	}
 	slots := make(chan bool, runtime.NumCPU())
@@ -39,10 +42,10 @@ func TestFixturesOnEnvoy(t *testing.T) {
 			slots <- true
 			defer func() { <-slots }()
 			cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestFixtures$/^"+regexp.QuoteMeta(name)+"$",
-				"-test.v") //nolint:gosec // this very program
+				"-test.v") // re-executes this test binary
 			cmd.Env = append(os.Environ(), envoyRunEnvVar+"=1")
 			cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNET, Pdeathsig: syscall.SIGKILL}
-			if os.Geteuid() != 0 { // root of a namespace of one's own may do the same
+			if os.Geteuid() != 0 { // become root in a user namespace
 				cmd.SysProcAttr.Cloneflags |= unix.CLONE_NEWUSER
 				cmd.SysProcAttr.UidMappings = []syscall.SysProcIDMap{{ContainerID: 0, HostID: os.Geteuid(), Size: 1}}
 				cmd.SysProcAttr.GidMappings = []syscall.SysProcIDMap{{ContainerID: 0, HostID: os.Getegid(), Size: 1}}
@@ -55,14 +58,15 @@ func TestFixturesOnEnvoy(t *testing.T) {
 	}
 }
 
-// onTurn are the fixtures that were asked for.
+// selectedFixtures returns the names of the fixtures that Envoy can run and
+// that match fixtureFilterEnvVar.
 func selectedFixtures(t *testing.T) (names []string) {
 	files, err := filepath.Glob("testdata/*.txt")
 	testutil.NoError(t, err)
 	for _, f := range files {
 		fixture, err := readFixture(f)
 		if err != nil || fixture.skipEnvoyReason != "" {
-			continue // TestFixtures says what is wrong
+			continue // TestFixtures reports parse errors
 		}
 		names = append(names, strings.TrimSuffix(filepath.Base(f), ".txt"))
 	}

@@ -13,8 +13,10 @@ import (
 	"google.golang.org/grpc"
 )
 
-// extauthz is an authorization service as in Istio's samples, over gRPC and over HTTP on one port: a request passes with the header
-// "x-ext-authz: allow". Connections pass if they come from the service account sleep.
+// serveExtAuthz runs an external authorization service like the one in Istio's
+// samples, with gRPC and HTTP on the same port. It allows requests that have
+// the header "x-ext-authz: allow", and TCP connections from the service account
+// sleep.
 func serveExtAuthz(_ *Pod, l net.Listener) {
 	overGRPC := grpc.NewServer()
 	servicev3.RegisterAuthorizationServer(overGRPC, extAuthzService{})
@@ -22,7 +24,7 @@ func serveExtAuthz(_ *Pod, l net.Listener) {
 	protocols.SetHTTP1(true)
 	protocols.SetUnencryptedHTTP2(true)
 	s := &http.Server{Protocols: protocols,
-		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { //nolint:gosec // of tests
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { // test server
 			if strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc") {
 				overGRPC.ServeHTTP(w, r)
 				return
@@ -34,9 +36,9 @@ func serveExtAuthz(_ *Pod, l net.Listener) {
 			}
 			w.Header().Set("X-Ext-Authz-Check-Result", "denied")
 			w.WriteHeader(http.StatusForbidden)
-			_, _ = io.WriteString(w, "denied by ext_authz") // a proxy that is gone needs no answer
+			_, _ = io.WriteString(w, "denied by ext_authz") // the proxy may have disconnected
 		})}
-	_ = s.Serve(l) // ends with the listener
+	_ = s.Serve(l) // returns when the listener closes
 }
 
 type extAuthzService struct {

@@ -6,7 +6,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/extend"
 )
 
-// extensions are compiled into the waypoint of the fixtures.
+// testExtensions are the extensions that are compiled into the waypoint under
+// test.
 var testExtensions = []extend.Extension{
 	extend.Middleware("tenant", func(c struct{ Header string }) func(http.Handler) http.Handler {
 		return func(next http.Handler) http.Handler {

@@ -18,19 +18,19 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 )
 
-// processor is an ext_proc server modeled on the routers that run in front of
-// language models. It reads these keys from a JSON request body and then clears
-// the route cache:
+// serveExtProc runs an ext_proc server modeled on the routers that run in front
+// of language models. It reads these keys from a JSON request body and then
+// clears the route cache:
 //
-//	model        sets the x-model header
-//	host, path   set :authority and :path
-//	say          replaces the body
-//	refuse       rejects the request with that status
+//	model       sets the x-model header
+//	host, path  set :authority and :path
+//	say         replaces the body
+//	refuse      rejects the request with that status
 //
 // It adds x-processor-saw and x-processor-attributes to responses, and replaces
 // "secret" with "[gone]" in response bodies. It switches to streaming for
-// text/event-stream responses. The request header do-processor-delay delays each
-// of its messages.
+// text/event-stream responses. The request header do-processor-delay delays
+// each of its messages.
 func serveExtProc(p *Pod, l net.Listener) {
 	s := grpc.NewServer(grpc.MaxRecvMsgSize(64 << 20))
 	servicev3.RegisterExternalProcessorServer(s, modelRouter{name: p.Name})
@@ -68,7 +68,7 @@ func (m modelRouter) Process(s servicev3.ExternalProcessor_ProcessServer) error 
 	for {
 		q, err := s.Recv()
 		if err != nil {
-			return nil //nolint:nilerr // The proxy has ended the stream.
+			return nil //nolint:nilerr // the proxy closed the stream
 		}
 		if c := q.GetProtocolConfig(); c != nil {
 			duplex, duplexResponse = c.GetRequestBodyMode() == procv3.ProcessingMode_FULL_DUPLEX_STREAMED,
@@ -149,7 +149,7 @@ func (m modelRouter) Process(s servicev3.ExternalProcessor_ProcessServer) error 
 					RequestHeaders: &servicev3.HeadersResponse{Response: c},
 				}
 				if s.Send(a) != nil {
-					return nil //nolint:nilerr // The proxy has ended the stream.
+					return nil //nolint:nilerr // the proxy closed the stream
 				}
 				for len(body) > 60000 {
 					if s.Send(&servicev3.ProcessingResponse{
@@ -157,7 +157,7 @@ func (m modelRouter) Process(s servicev3.ExternalProcessor_ProcessServer) error 
 							RequestBody: &servicev3.BodyResponse{Response: streamedChunk(body[:60000], false)},
 						},
 					}) != nil {
-						return nil //nolint:nilerr // The proxy has ended the stream.
+						return nil //nolint:nilerr // the proxy closed the stream
 					}
 					body = body[60000:]
 				}
@@ -198,7 +198,7 @@ func (m modelRouter) Process(s servicev3.ExternalProcessor_ProcessServer) error 
 		}
 		time.Sleep(delay)
 		if s.Send(a) != nil {
-			return nil //nolint:nilerr // The proxy has ended the stream.
+			return nil //nolint:nilerr // the proxy closed the stream
 		}
 	}
 }

@@ -20,14 +20,17 @@ import (
 
 var update = flag.Bool("update", false, "rewrite ../faults/testdata/mesh.json")
 
-// The bench of troubles runs on what istiod makes of ../faults/testdata/mesh.yaml. It has that in a file, so that its waypoints need no istiod in
-// their tests' process, whose linking takes minutes. Here a real istiod says whether the file is still true.
+// TestMeshOfFaults verifies that ../faults/testdata/mesh.json matches the
+// configuration that a real istiod generates from mesh.yaml in that directory.
+// The fault injection tests read the saved file, so that their test binary does
+// not need istiod, which takes minutes to link.
 func TestMeshOfFaults(t *testing.T) {
-	// istiod keeps the first file logger of its process for good, which may be another test's.
+	// Run in a separate process, because istiod permanently caches the first
+	// file logger of its process, which may belong to another test.
 	const childEnvVar = "GOWAYPOINT_MESH_OF_FAULTS"
 	if os.Getenv(childEnvVar) == "" {
 		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestMeshOfFaults$",
-			fmt.Sprint("-update=", *update)) //nolint:gosec // this program
+			fmt.Sprint("-update=", *update)) // re-executes this test binary
 		cmd.Env = append(os.Environ(), childEnvVar+"=1")
 		if out, err := cmd.CombinedOutput(); err != nil {
 			t.Errorf("%v\n%s", err, out)
@@ -51,7 +54,7 @@ func TestMeshOfFaults(t *testing.T) {
 	_, resolver := startDNS(t, nil)
 	m.startServer(resolver, nil)
 
-	// A line for each resource, so that a difference can be read.
+	// Write one line per resource, so that diffs are readable.
 	got := &bytes.Buffer{}
 	for i, kind := range []struct{ name, url string }{
 		{"clusters", xdsclient.TypeCluster}, {"endpoints", xdsclient.TypeEndpoint},
@@ -64,7 +67,7 @@ func TestMeshOfFaults(t *testing.T) {
 			})
 			testutil.NoError(t, err)
 			got.WriteString([]string{"\n", ",\n"}[min(j, 1)])
-			testutil.NoError(t, json.Compact(got, text)) // protojson's spaces are random
+			testutil.NoError(t, json.Compact(got, text)) // protojson's whitespace is random
 		}
 		got.WriteString("]\n")
 	}

@@ -7,66 +7,87 @@ import (
 	"strings"
 )
 
-// A fixture is a text file of sections. The first is prose. Each other begins with a line "-- NAME":
+// A fixture is a text file that describes one test. It begins with a
+// description in prose. Each later section begins with a line "-- NAME", where
+// NAME is one of:
 //
-//	-- mesh       MeshConfig, YAML
-//	-- names      what the waypoint's DNS server answers: a name and its addresses in each line. Behind the manifests: from then on
-//	-- manifests  what the cluster holds besides testdata/base.yaml, YAML; images.go has what {…} stands for
-//	-- requests   one per line, and what must come of it
-//	-- apply      manifests that are applied while everything goes on
-//	-- delete     manifests whose objects are deleted
-//	-- stop       pods, one per line, whose applications end
-//	-- reconnect  istiod ends its streams, and is there again
-//	-- log        one per line, what the proxy's own log says of requests that failed, from msg on and without request_id and times
-//	-- ours       why no stock Envoy can carry this out, see TestFixturesOnEnvoy
-//	-- census     one per line, what the census has to say at some time of what is refused or held back; of anything else it says, the test fails
+//	mesh       MeshConfig as YAML
+//	names      DNS records, one per line: a name and its addresses;
+//	           after the manifests, the records change at that point
+//	manifests  YAML objects in addition to testdata/base.yaml;
+//	           see expandCertificates for the {…} placeholders
+//	requests   one request per line, with its expected outcome
+//	apply      manifests to apply while the mesh is running
+//	delete     manifests whose objects are deleted
+//	stop       pods whose applications are stopped, one per line
+//	reconnect  istiod closes its streams and accepts new ones
+//	log        expected proxy log lines for failed requests, from msg on,
+//	           without request_id and times
+//	ours       why a stock Envoy cannot run the fixture; see TestFixturesOnEnvoy
+//	census     expected census entries for configuration that fails closed or
+//	           is held back, one per line; each must appear at some point,
+//	           and any other such entry fails the test
 //
-// Sections are carried out in order. A line of requests is
+// Sections run in order. A line in a requests section has the form
 //
-//	[await] [xN] METHOD TARGET [how…] => outcome…
+//	[await] [xN] METHOD TARGET [option…] => outcome…
 //
-// await tries again until the outcome is as wanted: what was applied takes a moment. xN makes N requests. METHOD is that of HTTP,
-// or TCP, or WS for a WebSocket that echoes. TARGET is service:port, service.namespace:port, pod/name:port or ip:port, with a path
-// for HTTP. Connections are kept and used again by later lines with the same client, address and protocol. How:
+// The prefix "await" retries the line until the outcome matches, because
+// applied configuration takes a moment to become active. The prefix "xN" sends
+// N requests. METHOD is an HTTP method, TCP, or WS for an echoing WebSocket.
+// TARGET is service:port, service.namespace:port, pod/name:port or ip:port,
+// followed by a path for HTTP. Later lines with the same client, address and
+// protocol reuse the connection.
 //
-//	from=POD        the client; sleep unless it is said
-//	h2, tls, grpc   HTTP/2 with prior knowledge; TLS inside of the tunnel; a gRPC request over h2
-//	sni=NAME        what the TLS client asks for; app.example unless it is said
-//	host=NAME       the Host; the service's name unless it is said
-//	name:value      a header
-//	body="TEXT"     a body
-//	repeat=N        repeats the body N times
-//	unsized         sends the body without a content-length header
-//	unfinished      sends the body but never ends it; requires patience
-//	patience=1s     the client gives up after that; the outcome is gave-up
-//	new             a connection of its own
-//	meanwhile       repeats the request on a separate client until the fixture ends
-//	aside           sends the request once without waiting for its response
-//	together        HTTP, with xN: all at once. For what needs many requests within a time, which a busy machine does not make one by one
-//	send="TEXT"     TCP: what the client sends
-//	hello=NAME      TCP: what a TLS client says first that wants to talk to NAME, before what send says
-//	end             TCP: the client ends its direction after that
-//	as=NAME         TCP, WS: the connection stays open, and later lines name it as their target
+// The options are:
 //
-// Outcomes; values may be alternatives separated by |, and "" stands for nothing:
+//	from=POD     the client pod (default sleep)
+//	h2           use HTTP/2 with prior knowledge
+//	tls          use TLS inside the tunnel
+//	grpc         send a gRPC request over HTTP/2
+//	sni=NAME     the TLS server name (default app.example)
+//	host=NAME    the Host header (default: the service's name)
+//	name:value   a request header
+//	body="TEXT"  the request body
+//	repeat=N     repeat the body N times
+//	unsized      send the body without a content-length header
+//	unfinished   send the body but never end it; requires patience
+//	patience=1s  the client's timeout; if it expires, the outcome is gave-up
+//	new          use a new connection
+//	meanwhile    repeat the request on a separate client until the fixture ends
+//	aside        send the request once without waiting for its response
+//	together     HTTP with xN: send the requests concurrently, for tests that
+//	             need a higher rate than a busy machine reaches sequentially
+//	send="TEXT"  TCP: the bytes that the client sends
+//	hello=NAME   TCP: send a TLS ClientHello for NAME before those bytes
+//	end          TCP: half-close the connection after sending
+//	as=NAME      TCP, WS: keep the connection open as a target for later lines
 //
-//	403             the status
-//	pod=NAME        who answered
-//	pods=A,B        all who answered, with xN
-//	spread=N        the number of pods that responded, with xN
-//	body="TEXT"     the body; body~"TEXT" is a part of it
-//	length=N        the length of the response body in bytes
-//	name:value      a header of the answer; the application's are X-Path, X-Host …, and Saw-NAME for each header that it got
-//	cut             the answer ended before its end
-//	grpc=7          grpc-status
-//	details=, flags=, log.FIELD=   what the access log says
-//	unlogged=yes                   the access log says nothing
-//	after=1s, within=3s            how long it took
-//	recv="TEXT"     TCP: what came first; recv="" that nothing came within 300 ms
-//	closed          TCP: the connection ended, without a byte more
-//	reset=CODE      the request's stream was reset, HTTP/2
-//	no-tunnel=503   the CONNECT got that status
-//	envoy="recv="   the outcome that Envoy gives in the place of all others, for a reason that docs/reference/envoy-differences.md has
+// An outcome's value may list alternatives separated by "|", and "" is the
+// empty value. The outcomes are:
+//
+//	403            the response status
+//	pod=NAME       the pod that responded
+//	pods=A,B       with xN, all pods that responded
+//	spread=N       with xN, the number of pods that responded
+//	body="TEXT"    the response body; body~"TEXT" matches a substring
+//	length=N       the length of the response body in bytes
+//	name:value     a response header; the application sets X-Path, X-Host and
+//	               others, and Saw-NAME for each request header it received
+//	cut            the response was truncated
+//	grpc=7         the grpc-status
+//	details=       the response code details in the access log
+//	flags=         the response flags in the access log
+//	log.FIELD=     any field of the access log
+//	unlogged=yes   the request is not in the access log
+//	after=1s       the minimum duration
+//	within=3s      the maximum duration
+//	recv="TEXT"    TCP: the first bytes received; recv="" means none in 300 ms
+//	closed         TCP: the connection closed without further data
+//	reset=CODE     HTTP/2: the request's stream was reset
+//	no-tunnel=503  the CONNECT request failed with that status
+//	envoy="recv="  replaces all other outcomes on Envoy, for a reason listed in
+//	               docs/reference/envoy-differences.md
 type fixture struct {
 	path            string
 	description     string
@@ -84,7 +105,7 @@ type fixtureSection struct {
 	requests []*requestLine
 }
 
-// request is one line.
+// A requestLine is one parsed line of a fixture's requests section.
 type requestLine struct {
 	line   int
 	source string
@@ -93,19 +114,21 @@ type requestLine struct {
 	repeatCount    int
 	method, target string
 	path           string
-	options        map[string]string // of the words with =, and of those without
+	options        map[string]string // valueless options map to ""
 	headers        [][2]string
 	want           []expectation
 }
 
-// expectation is one word of an outcome.
+// An expectation is one expected outcome of a request line, such as pod=NAME.
 type expectation struct {
-	key         string // "status", "pod", …, or "header NAME"
-	isSubstring bool   // ~ instead of =
+	key         string // "status", "pod", "header NAME", etc.
+	isSubstring bool   // written with ~ instead of =
 	value       string
 }
 
-// onEnvoy is what a real Envoy gives in the place of all others; nil: the same.
+// envoyExpectation returns the expectation that replaces all others when the
+// line runs against a real Envoy. It returns nil if the same expectations apply
+// to both proxies.
 func (r *requestLine) envoyExpectation() (*expectation, error) {
 	for _, e := range r.want {
 		if e.key == "envoy" {
@@ -113,7 +136,7 @@ func (r *requestLine) envoyExpectation() (*expectation, error) {
 			return &out, err
 		}
 	}
-	return nil, nil //nolint:nilnil // as said
+	return nil, nil //nolint:nilnil // no override is not an error
 }
 
 func readFixture(path string) (*fixture, error) {
@@ -192,7 +215,7 @@ func readFixture(path string) (*fixture, error) {
 	return f, nil
 }
 
-// namesOf reads a section of names.
+// parseDNSRecords parses the body of a names section into addresses by name.
 func parseDNSRecords(text string) map[string][]string {
 	out := map[string][]string{}
 	for line := range strings.Lines(text) {
@@ -288,7 +311,8 @@ func parseExpectation(w string) (expectation, error) {
 	return expectation{key: k, value: v}, nil
 }
 
-// parseWord takes key=value, key~value, key:value or key apart; the value may be a Go string in quotes.
+// parseWord splits w, which has the form key=value, key~value, key:value or
+// key. The value may be a quoted Go string.
 func parseWord(w string) (key, value, op string, err error) {
 	i := strings.IndexAny(w, "=~:")
 	if i < 0 {
@@ -304,7 +328,7 @@ func parseWord(w string) (key, value, op string, err error) {
 	return key, value, op, err
 }
 
-// split splits at spaces outside of quotes.
+// splitWords splits line at the spaces that are outside of quoted strings.
 func splitWords(line string) ([]string, error) {
 	var out []string
 	for rest := strings.TrimSpace(line); rest != ""; rest = strings.TrimLeft(rest, " ") {

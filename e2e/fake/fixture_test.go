@@ -13,7 +13,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	for _, s := range istiolog.Scopes() { // istiod has much to say
+	for _, s := range istiolog.Scopes() { // istiod's logs are very verbose
 		s.SetOutputLevel(istiolog.NoneLevel)
 	}
 	if isEnvoyRun() {
@@ -23,12 +23,12 @@ func TestMain(m *testing.M) {
 		}
 	}
 	code := m.Run()
-	_ = os.Remove(AccessLogPath()) // there may be none
-	_ = os.Remove(appCAFile())     // the system cleans its temporary directory
+	_ = os.Remove(AccessLogPath()) // the file may not exist
+	_ = os.Remove(appCAFile())     // best-effort cleanup
 	os.Exit(code)
 }
 
-// TestFixtures carries out testdata/*.txt.
+// TestFixtures runs every fixture in testdata/*.txt.
 func TestFixtures(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	testutil.NoError(t, err)

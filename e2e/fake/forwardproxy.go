@@ -8,15 +8,15 @@ import (
 	"strings"
 )
 
-// forwardProxy accepts tunnels by CONNECT or POST, over HTTP/1.1 or HTTP/2. It
-// writes the request's method and target into the tunnel, and then echoes the
-// client's bytes. It denies targets that start with "denied".
+// serveForwardProxy accepts tunnels by CONNECT or POST, over HTTP/1.1 or
+// HTTP/2. It writes the request's method and target into the tunnel, and then
+// echoes the client's bytes. It denies targets that start with "denied".
 func serveForwardProxy(_ *Pod, l net.Listener) {
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
 	protocols.SetUnencryptedHTTP2(true)
 	server := &http.Server{Protocols: protocols, Handler: http.HandlerFunc(handleProxyTunnel)}
-	_ = server.Serve(l) // It returns when the pod stops.
+	_ = server.Serve(l) // returns when the pod stops
 	_ = server.Close()
 }
 
@@ -39,7 +39,7 @@ func handleProxyTunnel(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(c, buffered)
 		return
 	}
-	_ = control.EnableFullDuplex() // HTTP/2 always is.
+	_ = control.EnableFullDuplex() // HTTP/2 is always full duplex
 	chunk := []byte(greeting)
 	for buffer := make([]byte, 4096); ; {
 		if _, err := w.Write(chunk); err != nil || control.Flush() != nil {

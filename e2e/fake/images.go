@@ -24,15 +24,18 @@ import (
 	"github.com/gorilla/websocket"
 )
 
-// Images are the applications that the manifests may name.
+// BuiltinImages maps the container image names that manifests may use to their
+// applications.
 var BuiltinImages = map[string]Image{
 	"echo": serveEcho, "greeter": serveGreeter, "ratelimit": serveRateLimit, "extauthz": serveExtAuthz,
 	"eastwest": serveEastWestGateway,
 	"site":     serveSite, "processor": serveExtProc, "forwardproxy": serveForwardProxy, "frozen": serveUnresponsive,
 }
 
-// echo speaks whatever is spoken to it on one port: HTTP/1.1, HTTP/2 without TLS and gRPC over it, WebSocket, HTTP over TLS, and
-// for everything else a TCP echo that begins with the pod's name.
+// serveEcho runs an echo application that detects the client's protocol. On a
+// single port, it serves HTTP/1.1, cleartext HTTP/2, gRPC, WebSocket and HTTP
+// over TLS. For any other protocol, it writes the pod's name and then echoes
+// the TCP stream.
 func serveEcho(p *Pod, l net.Listener) {
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
@@ -55,7 +58,7 @@ func serveEcho(p *Pod, l net.Listener) {
 				_ = c.Close()
 				return
 			}
-			first, _ := b.r.Peek(min(4, b.r.Buffered())) // what is buffered is there
+			first, _ := b.r.Peek(min(4, b.r.Buffered())) // peeking buffered bytes cannot fail
 			switch {
 			case first[0] == 0x16:
 				inner.enqueue(tls.Server(b, appTLSConfig()))
@@ -63,7 +66,7 @@ func serveEcho(p *Pod, l net.Listener) {
 				string(first)):
 				inner.enqueue(b)
 			default:
-				_, _ = io.WriteString(c, p.Name+":") // a peer that is gone shows in the copy
+				_, _ = io.WriteString(c, p.Name+":") // a disconnect also ends the copy
 				_, _ = io.Copy(c, b.r)
 				_ = c.Close()
 			}
@@ -71,7 +74,8 @@ func serveEcho(p *Pod, l net.Listener) {
 	}
 }
 
-// greeter speaks first, as SMTP and MySQL do, and then echoes lines.
+// serveGreeter runs a server-first protocol, like SMTP or MySQL. It sends a
+// greeting and then echoes the client's data.
 func serveGreeter(p *Pod, l net.Listener) {
 	for {
 		c, err := l.Accept()
@@ -86,7 +90,8 @@ func serveGreeter(p *Pod, l net.Listener) {
 	}
 }
 
-// appTLS is the application's own certificate, of which the mesh knows nothing.
+// appTLSConfig returns the TLS configuration of the test applications. Its
+// certificate is unrelated to the mesh's CA.
 var appTLSConfig = sync.OnceValue(func() *tls.Config {
 	s := httptest.NewUnstartedServer(nil)
 	s.StartTLS()
@@ -94,14 +99,18 @@ var appTLSConfig = sync.OnceValue(func() *tls.Config {
 	return &tls.Config{Certificates: s.TLS.Certificates, ClientAuth: tls.RequestClientCert}
 })
 
-// certificates fills what manifests say of certificates: {ca} is the path of [appCA]'s file, and {client} the data of a Secret with it, and with a
-// certificate for clients and its key.
+// expandCertificates replaces the certificate placeholders in manifests. {ca}
+// becomes the path from [appCAFile], and {key} becomes the path from
+// [appKeyFile]. {client} becomes the data of a Secret with that CA, a client
+// certificate and its key.
 func expandCertificates(manifests string) string {
 	return strings.NewReplacer("{ca}", appCAFile(), "{key}", appKeyFile(), "{client}",
 		clientSecretData()).Replace(manifests)
 }
 
-// appClient is the certificate of the application itself: what counts is that one is shown.
+// clientSecretData returns the data of a Secret with a client certificate, as
+// YAML. It reuses the application's certificate, because tests check only that
+// a certificate is presented.
 var clientSecretData = sync.OnceValue(func() string {
 	c := appTLSConfig().Certificates[0]
 	key, err := x509.MarshalPKCS8PrivateKey(c.PrivateKey)
@@ -115,8 +124,9 @@ var clientSecretData = sync.OnceValue(func() string {
 	return fmt.Sprintf("{tls.crt: %s, tls.key: %s, ca.crt: %s}", cert, encode("PRIVATE KEY", key), cert)
 })
 
-// appCA is a file with the certificate that appTLS can be verified with, whose names are example.com and *.example.com. In manifests it is
-// called {ca}.
+// appCAFile returns the path of a file with the certificate that verifies
+// appTLSConfig, which is valid for example.com and *.example.com. Manifests
+// refer to the file as {ca}.
 var appCAFile = sync.OnceValue(func() string {
 	f, err := os.CreateTemp("", "waypoint-app-ca-*.pem")
 	if err != nil {
@@ -129,8 +139,8 @@ var appCAFile = sync.OnceValue(func() string {
 	return f.Name()
 })
 
-// appKey is a file with the private key of the certificate in [appCA]. In
-// manifests it is called {key}.
+// appKeyFile returns the path of a file with the private key of the certificate
+// in [appCAFile]. Manifests refer to the file as {key}.
 var appKeyFile = sync.OnceValue(func() string {
 	key, err := x509.MarshalPKCS8PrivateKey(appTLSConfig().Certificates[0].PrivateKey)
 	if err != nil {
@@ -143,8 +153,8 @@ var appKeyFile = sync.OnceValue(func() string {
 	return path
 })
 
-// frozen is an HTTP/2 server that sends its SETTINGS and then never responds,
-// not even to a PING.
+// serveUnresponsive runs an HTTP/2 server that sends its SETTINGS and then
+// never responds, not even to a PING.
 func serveUnresponsive(_ *Pod, l net.Listener) {
 	const settings, ack = "\x00\x00\x00\x04\x00\x00\x00\x00\x00", "\x00\x00\x00\x04\x01\x00\x00\x00\x00"
 	for {
@@ -169,7 +179,8 @@ type bufferedConn struct {
 
 func (c *bufferedConn) Read(b []byte) (int, error) { return c.r.Read(b) }
 
-// connListener hands out connections that were accepted elsewhere.
+// A connListener is a net.Listener for connections that were accepted elsewhere
+// and passed to enqueue.
 type connListener struct {
 	conns  chan net.Conn
 	closed chan struct{}
@@ -196,31 +207,35 @@ func (l *connListener) Accept() (net.Conn, error) {
 func (l *connListener) Close() error   { l.once.Do(func() { close(l.closed) }); return nil }
 func (l *connListener) Addr() net.Addr { return l.addr }
 
-// echoHandler answers with what it was asked: pod, method, path and host as headers X-*, each header of the request as Saw-*, and
-// the body. Request headers steer it:
+// echoHandler echoes each request. The response has the pod, method, path and
+// host in X-* headers, every request header as Saw-*, and the request body.
+// These request headers control the response:
 //
-//	do-status: 503     the status to answer with
-//	do-fail: 2         the first so many attempts of a request id are answered with 503
-//	do-delay: 2s       wait before the answer
-//	do-reset: yes      reset instead of an answer
-//	do-grpc-status: 5  the trailer of a gRPC answer
-//	do-grpc-head-status: 14  an answer that is all head
-//	do-fail-at: POD    that pod answers 503
-//	do-busy-at: POD    answers report their load: that pod's that it is busy, the others' that they are not; a gRPC answer's trailers do
-//	remember: NAME     counts the request; the answer to recall: NAME has the number as X-Seen
+//	do-status: 503           respond with this status
+//	do-fail: 2               respond with 503 to the first 2 attempts of a request ID
+//	do-delay: 2s             wait before responding
+//	do-reset: yes            reset the stream instead of responding
+//	do-grpc-status: 5        set the status trailer of a gRPC response
+//	do-grpc-head-status: 14  send a trailers-only gRPC response
+//	do-fail-at: POD          make that pod respond with 503
+//	do-busy-at: POD          add a load report, high for that pod and low for
+//	                         the others; gRPC responses carry it in the trailers
+//	remember: NAME           count the request under NAME
+//	recall: NAME             return the count for NAME in X-Seen
 type echoHandler struct {
 	pod              *Pod
 	mu               sync.Mutex
-	rememberedCounts map[string]int // by name, in this pod
+	rememberedCounts map[string]int // by name, for this pod only
 }
 
-// connUsage counts the requests of one connection. A response reports the counts
-// in X-Conn-Requests and X-Conn-Active.
+// connUsage counts the requests of one connection. A response reports the
+// counts in X-Conn-Requests and X-Conn-Active.
 type connUsage struct{ requests, active atomic.Int32 }
 
 type connUsageKey struct{}
 
-// attempts of one request may reach different pods.
+// attemptCounts counts the attempts for each request ID. All pods share it,
+// because the attempts of one request may reach different pods.
 var attemptCounts = struct {
 	mu   sync.Mutex
 	byID map[string]int
@@ -287,7 +302,9 @@ func (h *echoHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if code := r.Header.Get("Do-Grpc-Head-Status"); code != "" {
 		header.Set("Content-Type", "application/grpc")
 		header.Set("Grpc-Status", code)
-		_, _ = io.Copy(io.Discard, r.Body) // whoever counts messages sees all of them, however slow the machine
+		// Read the whole body first, so that a filter that counts messages sees
+		// all of them, even on a slow machine.
+		_, _ = io.Copy(io.Discard, r.Body)
 		w.WriteHeader(status)
 		return
 	}
@@ -295,7 +312,7 @@ func (h *echoHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		header.Set("Content-Type", "application/grpc")
 		header.Set("Trailer", "Grpc-Status")
 		w.WriteHeader(status)
-		_, _ = io.Copy(w, r.Body) // a client that is gone needs no answer
+		_, _ = io.Copy(w, r.Body) // the client may have disconnected
 		code := "0"
 		if c := r.Header.Get("Do-Grpc-Status"); c != "" {
 			code = c
@@ -314,7 +331,7 @@ func (h *echoHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprintf(w, "hello from %s\n", h.pod.Name)
 		return
 	}
-	_, _ = io.Copy(w, r.Body) // likewise
+	_, _ = io.Copy(w, r.Body) // the client may have disconnected
 }
 
 func (h *echoHandler) serveWebSocket(w http.ResponseWriter, r *http.Request) {
@@ -331,7 +348,8 @@ func (h *echoHandler) serveWebSocket(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// DialWebSocket opens a WebSocket to a path of authority.
+// DialWebSocket opens a WebSocket to host and path through a tunnel to
+// authority.
 func (p *Pod) DialWebSocket(
 	ctx context.Context, authority, host, path string,
 ) (*websocket.Conn, *http.Response, error) {

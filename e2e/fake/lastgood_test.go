@@ -12,8 +12,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// mistakes are an option that is not honoured and decides nothing for echo-v1, a regular expression that is none for echo-v2, and a secret that is
-// missing for echo.
+// badConfigManifests contains three configuration problems: an unsupported
+// option that affects no decision for echo-v1, an invalid regular expression
+// for echo-v2, and a missing secret for echo.
 const badConfigManifests = `
 apiVersion: networking.istio.io/v1alpha3
 kind: EnvoyFilter
@@ -46,8 +47,10 @@ spec:
   trafficPolicy: {tls: {mode: SIMPLE, sni: a.example, subjectAltNames: [a.example], caCertificates: /no/such/ca.pem}}
 `
 
-// TestMistakesTakeNothingDown pushes an option that is not honoured, a broken regular expression and a missing secret, each to one of three services,
-// under 500 requests per second. No request fails on any of them, and the metric names what is not in force, until the mistakes are taken back.
+// TestBadConfigCausesNoOutage pushes an unsupported option, an invalid regular
+// expression and a missing secret, each to one of three services, under a load
+// of 500 requests per second. It verifies that no request fails and that a
+// metric lists the unapplied resources until the bad configuration is removed.
 func TestBadConfigCausesNoOutage(t *testing.T) {
 	m := Start(t, Options{})
 	ctx, stop := context.WithCancel(t.Context())
@@ -57,7 +60,8 @@ func TestBadConfigCausesNoOutage(t *testing.T) {
 		for range 5 {
 			c := m.newKeepAliveClient("sleep", addr, false)
 			wg.Go(func() {
-				tick := time.NewTicker(30 * time.Millisecond) // 15 clients: 500 requests per second
+				// 15 clients make 500 requests per second.
+				tick := time.NewTicker(30 * time.Millisecond)
 				defer tick.Stop()
 				for ctx.Err() == nil {
 					if status, err := c.get("/"); status != 200 {
@@ -99,7 +103,7 @@ func TestBadConfigCausesNoOutage(t *testing.T) {
 		}
 		return nil
 	})
-	for requests.Load() < 500 && t.Context().Err() == nil { // a busy machine takes longer for as many
+	for requests.Load() < 500 && t.Context().Err() == nil { // a busy machine needs longer
 		time.Sleep(10 * time.Millisecond)
 	}
 	stop()

@@ -21,15 +21,17 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// Every field of AuthorizationPolicy, with every kind of value: a real istiod makes configuration of it, and both a real Envoy and our waypoint decide as
-// `waypoint conformance` expects.
+// TestConformanceMatrix covers every field of AuthorizationPolicy with every
+// kind of value. It verifies that, on the configuration from a real istiod,
+// both a real Envoy and gowaypoint make the decisions that "waypoint
+// conformance" expects.
 func TestConformanceMatrix(t *testing.T) {
 	binary, err := proxyproc.WaypointBinary(t.Context(), t.TempDir())
 	testutil.NoError(t, err)
 	written, err := exec.CommandContext(t.Context(), binary, "conformance", "matrix", "-n",
-		"default").Output() //nolint:gosec // ours
+		"default").Output() // trusted binary
 	testutil.NoError(t, err)
-	n := 0 // an API server gives addresses
+	n := 0 // assign cluster IPs like an API server
 	matrix := regexp.MustCompile(`spec: \{ports`).ReplaceAllStringFunc(string(written), func(string) string {
 		n++
 		return fmt.Sprintf("spec: {clusterIP: 10.97.%d.%d, ports", n/250, n%250+1)
@@ -76,7 +78,7 @@ func TestConformanceMatrix(t *testing.T) {
 	for name, waypoint := range map[string]string{"ours": *m.hboneAddr.Load(), "Envoy": address + ":15008"} {
 		t.Run(name, func(t *testing.T) {
 			out, err := exec.CommandContext(t.Context(), binary, "conformance", "-f", filepath.Join(dir, "mesh.yaml"),
-				"--waypoint", waypoint, //nolint:gosec // ours
+				"--waypoint", waypoint, // trusted binary
 				"--ca-cert", filepath.Join(dir, "ca.pem"), "--ca-key", filepath.Join(dir, "key.pem"), "--probe",
 				"Service/default/conformance-*",
 				"--limit", "20", "--rate", "2000").CombinedOutput()

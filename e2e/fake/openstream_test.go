@@ -10,7 +10,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// A gRPC stream that is open when a policy comes which denies it does not go on.
+// TestNewDenyPolicyClosesOpenStream verifies that an open gRPC stream is
+// terminated when a policy that denies it is applied.
 func TestNewDenyPolicyClosesOpenStream(t *testing.T) {
 	t.Parallel()
 	m := Start(t, Options{})
@@ -35,7 +36,7 @@ func TestNewDenyPolicyClosesOpenStream(t *testing.T) {
 		ended <- a.Header.Get("Grpc-Status")
 	}()
 	Eventually(t, "the stream has reached its pod", func() error {
-		for range 2 { // either pod may have it
+		for range 2 { // the stream may be on either pod
 			q, err := http.NewRequest(http.MethodGet, "http://echo/", nil)
 			testutil.NoError(t, err)
 			q.Header.Set("Recall", "stream")

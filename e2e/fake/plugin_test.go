@@ -32,7 +32,8 @@ import (
 
 const registryPassword = "registry-password"
 
-// privateRegistry is a registry with the image plugin:1, for those who know its password. It returns its address.
+// startPrivateRegistry starts a password-protected OCI registry that serves the
+// image plugin:1, and returns its address.
 func startPrivateRegistry(t *testing.T) string {
 	t.Helper()
 	images := registry.New(registry.Logger(log.New(io.Discard, "", 0)))
@@ -66,8 +67,10 @@ func startPrivateRegistry(t *testing.T) string {
 	return host
 }
 
-// A WasmPlugin as in Istio's task for waypoints runs, its image fetched with the pull secret that istiod sends beside it. The waypoint keeps the plugin without the
-// secret, so that no dump has it.
+// TestWasmPluginFromPrivateRegistry verifies that a WasmPlugin like the one in
+// Istio's waypoint task runs, and that its image is fetched with the pull
+// secret that istiod sends along with it. The waypoint must store the plugin's
+// configuration without the secret, so that no configuration dump reveals it.
 func TestWasmPluginFromPrivateRegistry(t *testing.T) {
 	t.Parallel()
 	host := startPrivateRegistry(t)
@@ -102,7 +105,8 @@ spec:
 		t.Errorf("kept: %t, %q", ok, kept.Bytes())
 	}
 
-	// Asked as the waypoint asks, istiod does send it: otherwise this would show nothing.
+	// Confirm that istiod does send the secret in response to the waypoint's
+	// request. Otherwise, the check above would prove nothing.
 	conn, err := grpc.NewClient(m.Istiod.Addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	testutil.NoError(t, err)
 	defer func() { _ = conn.Close() }()

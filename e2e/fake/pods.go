@@ -15,32 +15,39 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
 )
 
-// Pod is a pod of the manifests: a client, a server or both.
+// A Pod is a simulated pod from the manifests. It can be a client, a server or
+// both.
 type Pod struct {
 	Name, Namespace, ServiceAccount, IP string
-	// Network is that of the pod's label topology.istio.io/network; "" is the waypoint's.
+	// Network is the value of the pod's topology.istio.io/network label. The
+	// empty string is the waypoint's network.
 	Network string
 
-	// Connections and Tunnels count what came in through HBONE.
+	// Connections and Tunnels count the HBONE connections and tunnels that the
+	// pod has accepted.
 	Connections, Tunnels atomic.Int64
-	// Baggage is what the pod's ztunnel says of it in a CONNECT, or in the answer to one; set it before the first. Heard is what it was
-	// told last.
+	// Baggage is the baggage header that the pod's ztunnel sends in CONNECT
+	// requests and responses. Set it before the first tunnel is opened.
+	// PeerBaggage is the baggage header that the pod received most recently.
 	Baggage     string
-	PeerBaggage atomic.Value // string
+	PeerBaggage atomic.Value // holds a string
 
 	mesh         *Mesh
 	hbonePool    *hbonepeer.Pool
-	appListeners map[string]net.Listener // by the address that leads there
-	onDeadNode   bool                    // its node is
+	appListeners map[string]net.Listener // by virtual address
+	onDeadNode   bool                    // the pod's node is unresponsive
 }
 
-// deadNode is the nodeName of pods that Kubernetes still takes for ready, and whose address answers nothing at all.
+// deadNode is the nodeName for pods that Kubernetes still considers ready, but
+// whose address does not respond at all.
 const deadNode = "dead"
 
-// Image is an application: it serves connections until the listener is closed.
+// An Image is an application that a pod runs. It serves connections from l
+// until l is closed.
 type Image func(pod *Pod, l net.Listener)
 
-// run starts what a pod of the manifests has to run.
+// startPod registers the pod described by spec and starts its applications and,
+// for an ambient pod, its HBONE server.
 func (m *Mesh) startPod(spec *corev1.Pod, images map[string]Image) error {
 	p := &Pod{
 		Name: spec.Name, Namespace: spec.Namespace, ServiceAccount: spec.Spec.ServiceAccountName, IP: spec.Status.PodIP,
@@ -73,14 +80,14 @@ func (m *Mesh) startPod(spec *corev1.Pod, images map[string]Image) error {
 				return err
 			}
 			go image(p, l)
-			if hbone { // from outside, only the tunnel leads there
+			if hbone { // reachable only through a tunnel
 				addr = "app " + addr
 			} else {
 				addr = networkAddress(p.Network, addr)
 			}
 			m.addHost(addr, l.Addr().String())
 			p.appListeners[addr] = l
-			if port.HostPort != 0 { // open to all networks
+			if port.HostPort != 0 { // reachable from all networks
 				m.addHost(fmt.Sprintf("%s:%d", port.HostIP, port.HostPort), l.Addr().String())
 			}
 		}
@@ -91,16 +98,18 @@ func (m *Mesh) startPod(spec *corev1.Pod, images map[string]Image) error {
 	return nil
 }
 
-// stop ends the pod's applications, and the connections to them. The pod stays.
+// stopApps stops the pod's applications by closing their listeners. The pod
+// itself remains in the cluster.
 func (p *Pod) stopApps() {
 	for addr, l := range p.appListeners {
 		p.mesh.removeHost(addr)
-		_ = l.Close() // the application ends with it
+		_ = l.Close() // this stops the application
 	}
 }
 
-// podListener binds what the mesh knows as that address: any port of loopback, but for Envoy, which dials addresses as they are, the address itself where
-// others may come.
+// podListener returns a listener for the virtual address. It normally binds a
+// free loopback port. In an Envoy run, it binds the address itself if exposed
+// is true, because Envoy dials addresses without translation.
 func (m *Mesh) podListener(address string, exposed bool) (net.Listener, error) {
 	real := "127.0.0.1:0"
 	if isEnvoyRun() && exposed {
@@ -113,8 +122,10 @@ func (m *Mesh) podListener(address string, exposed bool) (net.Listener, error) {
 	return l, err
 }
 
-// terminate serves HBONE on the pod's port 15008, as its node's ztunnel does: mutual TLS with the pod's certificate, and each
-// CONNECT becomes a TCP connection to the application. Only the waypoint may come.
+// startHBONEServer serves HBONE on the pod's port 15008, as the ztunnel on its
+// node would. It uses mutual TLS with the pod's certificate, accepts only the
+// waypoint as a client, and turns each CONNECT into a TCP connection to the
+// application.
 func (p *Pod) startHBONEServer() error {
 	id, err := p.mesh.ca.Issue(p.Namespace, p.ServiceAccount)
 	if err != nil {
@@ -138,7 +149,7 @@ func (p *Pod) startHBONEServer() error {
 	return nil
 }
 
-// connect serves one CONNECT.
+// handleConnect relays one CONNECT request to the pod's application.
 func (p *Pod) handleConnect(w http.ResponseWriter, r *http.Request) {
 	real, ok := p.lookupApplication(r.Host)
 	if r.Method != http.MethodConnect || !ok {
@@ -153,7 +164,8 @@ func (p *Pod) handleConnect(w http.ResponseWriter, r *http.Request) {
 	relayTunnel(w, r, real)
 }
 
-// relay joins a CONNECT to a TCP connection.
+// relayTunnel dials the TCP address real and copies data between that
+// connection and the CONNECT stream.
 func relayTunnel(w http.ResponseWriter, r *http.Request, real string) {
 	var d net.Dialer
 	conn, err := d.DialContext(r.Context(), "tcp", real)
@@ -163,10 +175,10 @@ func relayTunnel(w http.ResponseWriter, r *http.Request, real string) {
 	}
 	app := conn.(*net.TCPConn)
 	w.WriteHeader(http.StatusOK)
-	_ = http.NewResponseController(w).Flush() // an error shows in what follows
+	_ = http.NewResponseController(w).Flush() // an error shows up in the copy below
 	go func() {
 		if _, err := io.Copy(app, r.Body); err != nil {
-			_ = app.SetLinger(0) // a reset tunnel becomes a reset connection
+			_ = app.SetLinger(0) // turn a tunnel reset into a TCP reset
 			_ = app.Close()
 			return
 		}
@@ -179,7 +191,7 @@ func relayTunnel(w http.ResponseWriter, r *http.Request, real string) {
 	}
 }
 
-// flushing sends each write at once.
+// A flushingWriter flushes the response after each write.
 type flushingWriter struct{ w http.ResponseWriter }
 
 func (f flushingWriter) Write(b []byte) (int, error) {

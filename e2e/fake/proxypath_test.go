@@ -20,9 +20,12 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil/meshgen"
 )
 
-// What the policy tools say of a request on its whole way is so: at our waypoint, which a real istiod configures, and by the rules that istiod sends the
-// ztunnel of the pod. The policies are generated; some name the Service, some select its pods. Others are for all that goes through the waypoint, for all
-// waypoints, and for all pods of the namespace.
+// TestProxyPathDecisionsMatchMesh verifies the decisions that the policy tools
+// predict for each proxy on a request's path. It compares them with the
+// waypoint, configured by a real istiod, and with the rules that istiod sends
+// to the destination pod's ztunnel. The policies are generated: some target the
+// Service, and some select its pods. Fixed policies apply to all traffic
+// through the waypoint, to all waypoints, and to all pods in the namespace.
 func TestProxyPathDecisionsMatchMesh(t *testing.T) {
 	t.Parallel()
 	const services = 24
@@ -50,7 +53,7 @@ func TestProxyPathDecisionsMatchMesh(t *testing.T) {
 				if len(result.ProxyResults) != 1 {
 					t.Fatalf("%d ways: %v", len(result.ProxyResults), result.DescribeOutcomes())
 				}
-				status, reached := 200, true // by the ztunnel
+				status, reached := 200, true // reached is ztunnel's decision
 				for k := range result.ProxyResults[0] {
 					s := &result.ProxyResults[0][k]
 					word := fmt.Sprint(s.Enforcer, " ", s.Decision())
@@ -130,13 +133,13 @@ status: {podIP: %[3]s}
 				meshgen.RandomRules(r)
 			if r.IntN(5) < 2 {
 				scope = fmt.Sprintf("selector: {matchLabels: {app: way-%d}}", i)
-				for strings.Contains(rules, "ipBlocks") { // the waypoint's address, which manifests do not tell
+				for strings.Contains(rules, "ipBlocks") { // manifests lack the waypoint's address
 					rules = meshgen.RandomRules(r)
 				}
 			}
 			action := []string{"ALLOW", "ALLOW", "DENY"}[r.IntN(3)]
 			if rules == "" {
-				action = "ALLOW" // istiod takes no DENY without rules
+				action = "ALLOW" // istiod rejects a DENY without rules
 			}
 			fmt.Fprintf(&b,
 				"---\napiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: "+
@@ -146,7 +149,8 @@ status: {podIP: %[3]s}
 	return b.String()
 }
 
-// ztunnelPolicies are those that istiod has the ztunnel of a pod enforce.
+// ztunnelPolicies returns the policies that istiod configures ztunnel to
+// enforce for the pod with the given address.
 func (m *Mesh) ztunnelPolicies(pod netip.Addr) []*security.Authorization {
 	env := m.Istiod.discovery.Env()
 	found, _ := env.AddressInformation(sets.New("/" + pod.String()))
@@ -164,7 +168,9 @@ func (m *Mesh) ztunnelPolicies(pod netip.Addr) []*security.Authorization {
 	return out
 }
 
-// ztunnelAllows decides as ztunnel does (src/state.rs, assert_rbac): a DENY that matches refuses, and if there is any ALLOW, one has to match.
+// ztunnelAllows reports whether ztunnel would allow q (see assert_rbac in its
+// src/state.rs). A matching DENY policy denies the connection. If there are any
+// ALLOW policies, one of them must match.
 func ztunnelAllows(policies []*security.Authorization, q *query.Query) bool {
 	allows, allowed := false, false
 	for _, a := range policies {

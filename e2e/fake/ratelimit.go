@@ -10,12 +10,13 @@ import (
 	"google.golang.org/grpc"
 )
 
-// ratelimit is a rate limit service with the limits of Istio's samples: one request a minute for PATH "/", a hundred for each other one. Its
-// minutes do not end.
+// serveRateLimit runs a rate limit service with the limits of Istio's samples:
+// one request per minute for the PATH "/", and a hundred for every other path.
+// The counters are never reset.
 func serveRateLimit(_ *Pod, l net.Listener) {
 	s := grpc.NewServer()
 	servicev3.RegisterRateLimitServiceServer(s, &rateLimitService{countByPath: map[string]uint32{}})
-	_ = s.Serve(l) // ends with the listener
+	_ = s.Serve(l) // returns when the listener closes
 }
 
 type rateLimitService struct {

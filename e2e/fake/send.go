@@ -21,10 +21,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
 )
 
-// httpClients are kept by client, address and protocol, and their connections with them.
+// httpClients caches HTTP clients, and thus their connections, by source pod,
+// address and protocol.
 type httpClients map[string]*http.Client
 
-// do makes one request.
+// sendRequest sends r once and returns its outcome.
 func (x *fixtureRunner) sendRequest(r *requestLine) (*outcome, error) {
 	name := r.options["from"]
 	if name == "" {
@@ -61,7 +62,7 @@ func (x *fixtureRunner) doHTTP(r *requestLine, from *Pod, addr string) (*outcome
 		c = from.HTTPClient(addr, h2)
 		c.Transport.(*http.Transport).TLSClientConfig = &tls.Config{
 			InsecureSkipVerify: true, ServerName: sni,
-		} //nolint:gosec // the application's own certificate
+		} // the application's test certificate
 		x.http[key] = c
 	}
 	host := r.options["host"]
@@ -95,12 +96,13 @@ func (x *fixtureRunner) doHTTP(r *requestLine, from *Pod, addr string) (*outcome
 	if err != nil {
 		return nil, err
 	}
-	// The path as it stands, whatever net/url would make of it.
+	// Send the path verbatim, without net/url's escaping.
 	if p, _, _ := strings.Cut(path, "?"); !grpc && req.URL.EscapedPath() != p {
 		req.URL.Opaque = "//" + host + p
 	}
 	id := fmt.Sprintf("request-%d", requestIDCounter.Add(1))
-	if !slices.Contains(r.headers, [2]string{"x-request-id", ""}) { // An empty one is left to the proxy.
+	// An empty x-request-id in the fixture lets the proxy generate the ID.
+	if !slices.Contains(r.headers, [2]string{"x-request-id", ""}) {
 		req.Header.Set("X-Request-Id", id)
 	}
 	if grpc {
@@ -181,7 +183,8 @@ func (x *fixtureRunner) doWebSocket(r *requestLine, from *Pod, addr string) (*ou
 	return exchangeWebSocketMessage(c, r, o)
 }
 
-// talk says something in a WebSocket, and listens.
+// exchangeWebSocketMessage writes the "send" option of r to c, reads one
+// message, and records the result in o.
 func exchangeWebSocketMessage(c *websocket.Conn, r *requestLine, o *outcome) (*outcome, error) {
 	if err := c.SetReadDeadline(time.Now().Add(10 * time.Second)); err != nil {
 		return nil, err
@@ -201,17 +204,20 @@ func exchangeWebSocketMessage(c *websocket.Conn, r *requestLine, o *outcome) (*o
 	return o, nil
 }
 
-// clientHello is what Go's TLS client says first; "" of no name.
+// clientHello returns the ClientHello that Go's TLS client sends for the server
+// name name. It returns "" if name is empty.
 func clientHello(name string) string {
 	if name == "" {
 		return ""
 	}
 	c := &recordingConn{}
-	_ = tls.Client(c, &tls.Config{ServerName: name, MinVersion: tls.VersionTLS12}).Handshake() // it ends for want of an answer
+	// Fails after writing the ClientHello.
+	_ = tls.Client(c, &tls.Config{ServerName: name, MinVersion: tls.VersionTLS12}).Handshake()
 	return c.written.String()
 }
 
-// overheard keeps what a client says, and ends.
+// A recordingConn records everything written to it and returns io.EOF from
+// Read.
 type recordingConn struct {
 	net.Conn
 	written strings.Builder
@@ -222,22 +228,25 @@ func (l *recordingConn) Read([]byte) (int, error)         { return 0, io.EOF }
 func (l *recordingConn) SetWriteDeadline(time.Time) error { return nil }
 func (l *recordingConn) Close() error                     { return nil }
 
-// session is a TCP connection that stays open.
+// A tcpSession is a TCP connection that can stay open across the lines of a
+// fixture.
 type tcpSession struct {
 	net.Conn
-	unread      []byte          // and not taken yet
-	readErr     error           // why nothing more comes
-	pendingRead chan readResult // of the read that is under way; nil: none is
+	unread      []byte          // received but not yet returned
+	readErr     error           // the error that ended reading
+	pendingRead chan readResult // nil if no read is in flight
 }
 
-// piece is what one read gave.
+// A readResult is the result of one call to Read.
 type readResult struct {
 	bytes []byte
 	err   error
 }
 
-// take returns the next n bytes, or fewer with the error that ended them; nothing if they do not come in time. A read that outlasts the time goes on for the
-// next call, so that no two read at once.
+// readN returns the next n bytes. If reading fails first, it returns the
+// remaining bytes and the error. If the bytes do not arrive within limit, it
+// returns "" and no error. A read that outlasts limit stays pending for the
+// next call, so that reads are never concurrent.
 func (s *tcpSession) readN(n int, limit time.Duration) (string, error) {
 	late := time.After(limit)
 	for len(s.unread) < n && s.readErr == nil {
@@ -277,7 +286,7 @@ func (x *fixtureRunner) doTCP(r *requestLine, from *Pod) (*outcome, error) {
 			o.values["no-tunnel"] = fmt.Sprint(int(connect))
 			return o, nil
 		}
-		if err != nil { // reset so soon after the 200 that it was not seen
+		if err != nil { // reset before the 200 was seen
 			o.values["closed"] = "yes"
 			return o, nil
 		}
@@ -294,7 +303,7 @@ func (x *fixtureRunner) doTCP(r *requestLine, from *Pod) (*outcome, error) {
 		}
 	}
 	if hasKey(r.options, "end") {
-		_ = s.Conn.(hbonepeer.Tunnel).CloseWrite() // an error shows in what is read
+		_ = s.Conn.(hbonepeer.Tunnel).CloseWrite() // an error shows up in the next read
 	}
 	want := 1
 	for _, e := range r.expectations() {
@@ -307,7 +316,9 @@ func (x *fixtureRunner) doTCP(r *requestLine, from *Pod) (*outcome, error) {
 		switch {
 		case e.key == "recv" && e.value == "":
 			limit = 300 * time.Millisecond
-		case e.key == "recv" && strings.HasPrefix(e.value, "|"): // silence will do, and has to end before the waypoint's 15 s for a first byte
+		case e.key == "recv" && strings.HasPrefix(e.value, "|"):
+			// Receiving nothing is acceptable, so stop waiting before the
+			// waypoint's 15 s timeout for the first byte.
 			limit = 5 * time.Second
 		}
 	}

@@ -53,9 +53,11 @@ spec:
   rules: [{to: [{operation: {methods: [GET]}}]}]
 `
 
-// What the benchmark of many services sends for each of them is what istiod makes for a Service with one HTTP port and one pod.
-// Not compared are the access log, which all meshes of this package have, and what istiod writes into spans of the waypoint's own
-// node.
+// TestBenchmarkServicesMatchIstiod verifies that the resources that the
+// many-services benchmark sends for each service equal those that istiod
+// generates for a Service with one HTTP port and one pod. It ignores the access
+// log, which all meshes in this package enable, and the span tags that describe
+// the waypoint's own node.
 func TestBenchmarkServicesMatchIstiod(t *testing.T) {
 	t.Parallel()
 	const n = 3
@@ -103,7 +105,8 @@ func TestBenchmarkServicesMatchIstiod(t *testing.T) {
 	}
 }
 
-// held is a resource as istiod sent it.
+// receivedResource returns the named xDS resource as istiod sent it to the
+// Server.
 func (m *Mesh) receivedResource(typeURL, name string) *anypb.Any {
 	m.T.Helper()
 	r, ok := m.Server.XDS().Get(typeURL, name)
@@ -130,7 +133,8 @@ func ipRanges(t *testing.T, l *listenerv3.Listener) []*matcherv3.IPMatcher_IPRan
 	return unmarshalAny(t, packed, &matcherv3.IPMatcher{}).GetRangeMatchers()
 }
 
-// withoutNode takes out of an HTTP chain what depends on this mesh and its node.
+// stripNodeSpecifics removes the settings that depend on this mesh and its node
+// from the HTTP filter chain c, and returns c.
 func stripNodeSpecifics(t *testing.T, c *listenerv3.FilterChain) *listenerv3.FilterChain {
 	t.Helper()
 	for _, f := range c.GetFilters() {
@@ -153,7 +157,7 @@ func toStableJSON(t *testing.T, m proto.Message) string {
 	t.Helper()
 	raw, err := protojson.MarshalOptions{Multiline: true}.Marshal(m)
 	testutil.NoError(t, err)
-	return strings.ReplaceAll(string(raw), ":  ", ": ") // protojson varies its spaces on purpose
+	return strings.ReplaceAll(string(raw), ":  ", ": ") // protojson randomizes its whitespace
 }
 
 func checkSameLines(t *testing.T, name, got, want string) {

@@ -11,16 +11,17 @@ import (
 	"time"
 )
 
-// site is an HTTP application whose response is controlled by request headers:
+// serveSite runs an HTTP application whose response is controlled by request
+// headers:
 //
-//	do-header: NAME: VALUE   adds a response header; may be repeated
-//	do-body: A|B|C           sets the body
-//	do-pause: DURATION       sends the |-separated parts of the body one by one
-//	do-repeat: N             repeats the body N times
-//	do-gzip: yes             compresses the body if the client accepts gzip
-//	do-status, do-delay      work as in the echo application
-//	do-fail: N               limits do-status to the first N attempts
-//	do-raw: TEXT             writes TEXT, with | for CRLF, and closes
+//	do-header: NAME: VALUE  adds a response header; may be repeated
+//	do-body: A|B|C          sets the body
+//	do-pause: DURATION      sends the |-separated parts of the body one by one
+//	do-repeat: N            repeats the body N times
+//	do-gzip: yes            compresses the body if the client accepts gzip
+//	do-status, do-delay     work as in the echo application
+//	do-fail: N              limits do-status to the first N attempts
+//	do-raw: TEXT            writes TEXT, with | for CRLF, and closes
 //
 // The path /healthz fails in a pod whose name ends in "-ill", and /moved
 // redirects to /new.

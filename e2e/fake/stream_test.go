@@ -45,14 +45,15 @@ spec:
 status: {podIP: 10.244.0.50}
 `
 
-// grpc's own interoperability tests, its client and its server with the waypoint between them, on a declared port and on one
-// whose protocol is found out.
+// TestGRPCInterop runs gRPC's interoperability tests with the waypoint between
+// the client and the server, both on a port declared as gRPC and on a port with
+// protocol detection.
 func TestGRPCInterop(t *testing.T) {
 	t.Parallel()
 	m := Start(t, Options{Manifests: interopService, Images: map[string]Image{"interop": func(_ *Pod, l net.Listener) {
 		s := grpc.NewServer()
 		testgrpc.RegisterTestServiceServer(s, interop.NewTestServer())
-		_ = s.Serve(l) // ends with the listener
+		_ = s.Serve(l) // returns when the listener closes
 	}}})
 	for _, addr := range []string{"10.96.0.50:80", "10.96.0.50:81"} {
 		conn, err := grpc.NewClient("passthrough:///interop", grpc.WithTransportCredentials(insecure.NewCredentials()),
@@ -62,7 +63,8 @@ func TestGRPCInterop(t *testing.T) {
 		testutil.NoError(t, err)
 		ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
 		c := testgrpc.NewTestServiceClient(conn)
-		// Each of these ends the process on failure, after saying which expectation of the interop specification was missed.
+		// On failure, each of these functions logs the violated expectation of
+		// the interop specification and exits the process.
 		interop.DoEmptyUnaryCall(ctx, c)
 		interop.DoLargeUnaryCall(ctx, c)
 		interop.DoClientStreaming(ctx, c)
@@ -84,8 +86,10 @@ func TestGRPCInterop(t *testing.T) {
 	}
 }
 
-// sleepingServer is grpc's test of that name, which insists on the client's own timer. The server has the same deadline and resets the
-// stream, and of that the client may hear first: its timer may come a millisecond late.
+// checkSleepingServerTimeout is a more lenient version of gRPC's sleeping
+// server test, which requires the client's own timer to fire. The server has
+// the same deadline and resets the stream. The client may see that reset first,
+// because its timer can be a millisecond late.
 func checkSleepingServerTimeout(ctx context.Context, t *testing.T, c testgrpc.TestServiceClient) {
 	t.Helper()
 	deadline := time.Now().Add(time.Millisecond)
@@ -95,7 +99,7 @@ func checkSleepingServerTimeout(ctx context.Context, t *testing.T, c testgrpc.Te
 	if err == nil {
 		_ = stream.Send(&testgrpc.StreamingOutputCallRequest{
 			Payload: interop.ClientNewPayload(testgrpc.PayloadType_COMPRESSABLE, 27182),
-		}) // Recv tells why
+		}) // Recv returns the error
 		_, err = stream.Recv()
 	}
 	late := status.Code(err) == codes.Unavailable && strings.HasSuffix(err.Error(), "reset reason: remote reset") &&
@@ -128,7 +132,9 @@ spec:
 status: {podIP: 10.244.0.51}
 `
 
-// 20 MB, the largest windows five times over, arrive whole up and down, over HTTP/1.1, over HTTP/2, and as bytes of a TCP connection.
+// TestLargeBodies verifies that 20 MB, five times the largest flow-control
+// window, arrives intact in both directions over HTTP/1.1, HTTP/2 and plain
+// TCP.
 func TestLargeBodies(t *testing.T) {
 	t.Parallel()
 	const size = 20 << 20
@@ -139,11 +145,11 @@ func TestLargeBodies(t *testing.T) {
 	h := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodPost {
 			got := sha256.New()
-			n, _ := io.Copy(got, r.Body) // what is missing shows in the sum
+			n, _ := io.Copy(got, r.Body) // an error shows up in the checksum
 			fmt.Fprintf(w, "%d %x", n, got.Sum(nil))
 			return
 		}
-		_, _ = io.CopyN(w, &patternReader{}, size) // likewise
+		_, _ = io.CopyN(w, &patternReader{}, size) // an error shows up in the checksum
 	})
 	m := Start(t, Options{Manifests: bulkService, Images: map[string]Image{"bulk": func(_ *Pod, l net.Listener) {
 		p := new(http.Protocols)
@@ -177,7 +183,7 @@ func TestLargeBodies(t *testing.T) {
 	}
 }
 
-// pattern is an endless stream whose parts differ.
+// A patternReader is an endless stream of varying bytes.
 type patternReader struct{ n uint32 }
 
 func (p *patternReader) Read(b []byte) (int, error) {
@@ -188,7 +194,9 @@ func (p *patternReader) Read(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// The same value of the header that a DestinationRule hashes by always leads to the same pod, and both pods are used.
+// TestConsistentHash verifies that requests with the same value of a
+// DestinationRule's hash header always reach the same pod, and that both pods
+// are used.
 func TestConsistentHash(t *testing.T) {
 	t.Parallel()
 	m := Start(t, Options{Manifests: `
@@ -225,7 +233,8 @@ spec:
 	}
 }
 
-// One HBONE connection carries many WebSockets at once, each of which gets back what it sent.
+// TestWebSockets verifies that one HBONE connection carries many concurrent
+// WebSockets, and that each receives the echo of its own messages.
 func TestWebSockets(t *testing.T) {
 	t.Parallel()
 	m := Start(t, Options{})
@@ -234,7 +243,7 @@ func TestWebSockets(t *testing.T) {
 	for i := range 50 {
 		wg.Go(func() {
 			c, _, err := p.DialWebSocket(t.Context(), "10.96.0.10:80", "echo",
-				"/chat") //nolint:bodyclose // it is the WebSocket's
+				"/chat") //nolint:bodyclose // the WebSocket owns the response body
 			if err != nil {
 				t.Error(err)
 				return

@@ -13,7 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// logLine waits for the access log's line of a request.
+// waitForLogLine waits for an access log line for which match returns true, and
+// returns that line.
 func waitForLogLine(t *testing.T, match func(map[string]any) bool) map[string]any {
 	t.Helper()
 	var found map[string]any
@@ -57,8 +58,8 @@ func sendWithRequestID(t *testing.T, c *http.Client, method, url, id string) {
 	testutil.NoError(t, resp.Body.Close())
 }
 
-// The default format of the access log, field by field, for a request that was served, one that policy refused, and a TCP session
-// that policy refused.
+// TestAccessLog verifies the fields of the default access log format for an
+// allowed request, a denied request and a denied TCP connection.
 func TestAccessLog(t *testing.T) {
 	t.Parallel()
 	m := Start(t, Options{Manifests: getOnlyPolicy})
@@ -108,7 +109,8 @@ func TestAccessLog(t *testing.T) {
 	})
 	check("log-denied", denied)
 
-	conn, err := m.Client("curl").OpenTunnel(t.Context(), "10.96.0.11:90") // an HTTP-only ALLOW lets nobody through here
+	// An HTTP-only ALLOW policy denies all TCP.
+	conn, err := m.Client("curl").OpenTunnel(t.Context(), "10.96.0.11:90")
 	if err == nil {
 		_, err = conn.Read(make([]byte, 1))
 	}
@@ -118,7 +120,8 @@ func TestAccessLog(t *testing.T) {
 	l := waitForLogLine(t, func(l map[string]any) bool {
 		a, _ := l["downstream_local_address"].(string)
 		r, _ := l["downstream_remote_address"].(string)
-		// Other tests have such sessions, too, which an authorization service refuses: those have no termination details.
+		// Other tests log similar connections that an authorization service
+		// denies. Those have no termination details.
 		return a == "10.96.0.11:90" && strings.HasPrefix(r, "10.244.1.2:") && l["connection_termination_details"] != nil
 	})
 	if got := fmt.Sprint(l["connection_termination_details"]); got != "rbac_access_denied_matched_policy[none]" {
@@ -126,7 +129,8 @@ func TestAccessLog(t *testing.T) {
 	}
 }
 
-// metric returns the label sets of the samples of a metric, with their values.
+// metricSamples returns the labels of each sample of the named metric. The
+// sample's value is stored under the empty key.
 func (m *Mesh) metricSamples(name string) []map[string]string {
 	var b bytes.Buffer
 	testutil.NoError(m.T, m.Server.Registry().WriteProxy(&b))
@@ -146,8 +150,9 @@ func (m *Mesh) metricSamples(name string) []map[string]string {
 	return out
 }
 
-// The labels of istio_requests_total for a request that was served and one that was refused, and of the TCP metrics: what
-// dashboards and Kiali are made of.
+// TestMetrics verifies the labels of istio_requests_total for an allowed and a
+// denied request, and the labels of the TCP metrics. Dashboards and Kiali
+// depend on them.
 func TestMetrics(t *testing.T) {
 	t.Parallel()
 	m := Start(t, Options{Manifests: getOnlyPolicy})
@@ -234,7 +239,9 @@ func TestMetrics(t *testing.T) {
 	})
 }
 
-// A Telemetry resource adds labels, constant and by expression, takes one away, and switches a metric off, for one service only.
+// TestMetricsOverrides verifies that a Telemetry resource can add constant and
+// computed labels, remove a label and disable a metric, and that it affects
+// only its target service.
 func TestMetricsOverrides(t *testing.T) {
 	t.Parallel()
 	m := Start(t, Options{Manifests: `

@@ -19,7 +19,8 @@ import (
 	securityv1beta1 "istio.io/api/security/v1beta1"
 )
 
-// What package istio says that a ztunnel decides is what comes of the policies that istiod sends to ztunnels.
+// TestZtunnelDecisionsMatchIstiod verifies that the ztunnel decisions that
+// package istio predicts agree with the policies that istiod sends to ztunnel.
 func TestZtunnelDecisionsMatchIstiod(t *testing.T) {
 	t.Parallel()
 	const n = 400
@@ -32,7 +33,7 @@ func TestZtunnelDecisionsMatchIstiod(t *testing.T) {
 		if err := yaml.Unmarshal([]byte(spec), p.Spec); err != nil {
 			t.Fatalf("%v in\n%s", err, spec)
 		}
-		if p.Validate(istio.Newest) != nil { // no API server would take it
+		if p.Validate(istio.Newest) != nil { // an API server would reject it
 			continue
 		}
 		policies = append(policies, p)
@@ -109,7 +110,8 @@ func sampleConnections() []query.Query {
 	return out
 }
 
-// randomSpec is a policy with a few of the fields that ztunnels know, and of those that they do not.
+// randomPolicySpec returns a random AuthorizationPolicy spec as YAML. It mixes
+// fields that ztunnel supports with fields that it does not.
 func randomPolicySpec(r *rand.Rand) string {
 	pick := func(of ...string) string { return of[r.IntN(len(of))] }
 	some := func(fields ...string) string {
@@ -144,7 +146,7 @@ func randomPolicySpec(r *rand.Rand) string {
 	}
 	var b strings.Builder
 	action, rules := pick("ALLOW", "DENY"), r.IntN(3)
-	if action == "DENY" { // istiod takes none without rules
+	if action == "DENY" { // istiod rejects a DENY without rules
 		rules = max(rules, 1)
 	}
 	fmt.Fprintf(&b, "action: %s\nselector: {matchLabels: {app: cart}}", action)
@@ -172,8 +174,10 @@ func randomPolicySpec(r *rand.Rand) string {
 	return b.String()
 }
 
-// ztunnelMatches compares a connection with what istiod sends as ztunnel does (src/rbac.rs): some rule, of which each clause has a match that is not empty and
-// fits; a policy without rules matches nothing.
+// ztunnelMatches reports whether the policy a matches the connection q, as in
+// ztunnel's src/rbac.rs. The policy matches if, for some rule, every clause has
+// a non-empty match that the connection satisfies. A policy without rules
+// matches nothing.
 func ztunnelMatches(a *security.Authorization, q *query.Query) bool {
 	return slices.ContainsFunc(a.GetGroups(), func(rule *security.Group) bool {
 		return !slices.ContainsFunc(rule.GetRules(), func(clause *security.Rules) bool {

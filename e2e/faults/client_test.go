@@ -25,7 +25,8 @@ func init() {
 	}}
 }
 
-// reaches makes trouble between a node and the waypoint: as soon as it connects, or with its second request.
+// clientConnScenario returns a scenario that injects a fault between a client's
+// ztunnel and the waypoint, either on connect or during the second request.
 func clientConnScenario(when faultTiming) scenario {
 	return func(t *testing.T, s *testEnv, fault string) outcome {
 		t.Helper()
@@ -46,16 +47,18 @@ func clientConnScenario(when faultTiming) scenario {
 	}
 }
 
-// sends begins a request. The rest does not come, or something else does.
+// partialRequestScenario returns a scenario in which the client sends the
+// prefix of a request. Depending on the fault, the client then stops, sends
+// rest slowly, or sends invalid instead.
 func partialRequestScenario(prefix, rest, invalid string) scenario {
 	return func(t *testing.T, s *testEnv, fault string) outcome {
 		t.Helper()
 		c, err := s.clients.Connect(t.Context(), serviceVIP("neighbour"))
 		testutil.NoError(t, err)
-		defer func() { _ = c.Close() }() // it has gone then
+		defer func() { _ = c.Close() }() // the tunnel may already be closed
 		_, err = io.WriteString(c, prefix)
 		testutil.NoError(t, err)
-		time.Sleep(100 * time.Millisecond) // so that it is on its way
+		time.Sleep(100 * time.Millisecond) // let the prefix reach the waypoint
 		switch fault {
 		case faultReset:
 			c.(interface{ Reset(http2.ErrCode) }).Reset(http2.ErrCodeCancel)
@@ -76,12 +79,12 @@ func partialRequestScenario(prefix, rest, invalid string) scenario {
 	}
 }
 
-// hear waits for an answer in a tunnel.
+// awaitResponse waits up to timeout for a response on the tunnel c.
 func awaitResponse(c net.Conn, timeout time.Duration) outcome {
 	began, got := time.Now(), make(chan string, 1)
 	go func() {
 		got <- classifyResponse(http.ReadResponse(bufio.NewReader(c), nil))
-	}() //nolint:bodyclose // answer does
+	}() //nolint:bodyclose // classifyResponse closes the body
 	select {
 	case result := <-got:
 		return outcome{result, time.Since(began)}
@@ -90,12 +93,14 @@ func awaitResponse(c net.Conn, timeout time.Duration) outcome {
 	}
 }
 
-// reads asks for a long answer, and has trouble with reading it. One that is not read is longer than all buffers on the way.
+// runResponseReadScenario requests a long response and injects a fault while
+// the client reads it. If the client stops reading, the response is larger than
+// all buffers on the path.
 func runResponseReadScenario(t *testing.T, s *testEnv, fault string) outcome {
 	t.Helper()
 	c, err := s.clients.Connect(t.Context(), serviceVIP("neighbour"))
 	testutil.NoError(t, err)
-	defer func() { _ = c.Close() }() // it has gone then
+	defer func() { _ = c.Close() }() // the tunnel may already be closed
 	path := "/huge"
 	if fault != faultSilence {
 		path = "/long"
@@ -113,13 +118,13 @@ func runResponseReadScenario(t *testing.T, s *testEnv, fault string) outcome {
 	case faultSlow:
 		b := bufio.NewReaderSize(slowReader{c}, 1<<20)
 		began := time.Now()
-		result := classifyResponse(http.ReadResponse(b, nil)) //nolint:bodyclose // answer does
+		result := classifyResponse(http.ReadResponse(b, nil)) //nolint:bodyclose // classifyResponse closes the body
 		return outcome{result, time.Since(began)}
 	}
 	return awaitResponse(c, 3*clientTimeout)
 }
 
-// slowly reads a hundred kilobytes a second.
+// A slowReader is a connection that reads about 100 KiB per second.
 type slowReader struct{ net.Conn }
 
 func (s slowReader) Read(b []byte) (int, error) {

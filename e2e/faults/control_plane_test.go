@@ -30,24 +30,32 @@ func init() {
 	})
 }
 
-// lasts is how long trouble with istiod and its CA lasts at least: the waypoint has tried again by then, more than once.
+// faultDuration is the minimum duration of a fault in istiod or its CA. The
+// waypoint retries more than once in that time.
 const faultDuration = 2 * time.Second
 
-// keepalive is how long the waypoint takes to see that an istiod does not answer any more: it asks after 30 s and waits for 10.
+// keepaliveDetectionTime is how long the waypoint takes to detect an
+// unresponsive istiod. It sends a keepalive after 30 s and waits 10 s for the
+// reply.
 const keepaliveDetectionTime = 40 * time.Second
 
-// renewed is when a certificate of shortLived is renewed: after a fifth of its life.
+// certRenewalTime is the age at which a certificate issued with
+// shortLivedCertOptions is renewed, which is one fifth of its lifetime.
 const certRenewalTime = 4 * time.Second
 
-// shortLived is for a waypoint whose certificates last for seconds. Its keys are of the kind that costs little.
+// shortLivedCertOptions configures a waypoint whose certificates expire within
+// seconds. It uses ECDSA keys, which are cheap to generate.
 var shortLivedCertOptions = envOptions{useCA: true, env: []string{
 	"SECRET_TTL=" + (5 * certRenewalTime).String(), "SECRET_GRACE_PERIOD_RATIO=0.8", "ECC_SIGNATURE_ALGORITHM=ECDSA",
 }}
 
-// changes makes trouble with istiod while it has a change to send: a service gets its pod back. Clients of others notice nothing, and the change
-// is in force soon after the trouble.
+// runConfigPushScenario injects a fault into the connection to istiod while
+// istiod pushes a change that restores a service's endpoint. Clients of other
+// services must not be affected, and the change must become active soon after
+// the fault ends.
 //
-// Silence is that of a host that has gone: only keepalives tell.
+// The silence fault simulates a host that has disappeared, which only
+// keepalives can detect.
 func runConfigPushScenario(t *testing.T, _ *testEnv, fault string) outcome {
 	t.Helper()
 	s := startEnv(t, envOptions{pods: []string{"pod", "neighbour"}})
@@ -81,7 +89,8 @@ func runConfigPushScenario(t *testing.T, _ *testEnv, fault string) outcome {
 	return o
 }
 
-// endpoints returns those of a pod's service: none, and the pod.
+// endpointResources returns two versions of the endpoint resource for the
+// service of pod: one without endpoints and one with the pod.
 func (s *testEnv) endpointResources(pod string) (without, with *discoveryv3.Resource) {
 	s.t.Helper()
 	for _, o := range s.resources.Endpoints {
@@ -101,8 +110,10 @@ func (s *testEnv) endpointResources(pod string) (without, with *discoveryv3.Reso
 	return nil, nil
 }
 
-// certificate makes trouble with the CA while the certificate is to be renewed. Clients that come anew are served with the old one, and see a new one
-// soon after.
+// runCertRenewalScenario injects a fault into the connection to the CA while
+// the waypoint's certificate is due for renewal. New clients must be served
+// with the old certificate, and must see a new certificate soon after the fault
+// ends.
 func runCertRenewalScenario(t *testing.T, s *testEnv, fault string) outcome {
 	t.Helper()
 	serial := func() (string, outcome) {
@@ -139,11 +150,13 @@ func runCertRenewalScenario(t *testing.T, s *testEnv, fault string) outcome {
 	}
 }
 
-// starts makes trouble with whom a new waypoint waits for. What its client gets is counted from the end of the trouble.
+// startupScenario returns a scenario that starts a new waypoint while the relay
+// chosen by selectRelay has a fault. The elapsed time of the outcome is
+// measured from the end of the fault.
 func startupScenario(o envOptions, selectRelay func(*testEnv) *faultRelay) scenario {
 	return func(t *testing.T, _ *testEnv, fault string) outcome {
 		t.Helper()
-		o := o // for this one
+		o := o // copy for this run
 		var faultEnd time.Time
 		o.pods = []string{"neighbour"}
 		o.beforeStart = func(s *testEnv) {
@@ -165,7 +178,8 @@ func startupScenario(o envOptions, selectRelay func(*testEnv) *faultRelay) scena
 	}
 }
 
-// firstKeys makes trouble with the server of keys before a waypoint has any.
+// runFirstJWKSFetchScenario injects a fault into the JWKS endpoint before the
+// waypoint has fetched any keys.
 func runFirstJWKSFetchScenario(t *testing.T, _ *testEnv, fault string) outcome {
 	t.Helper()
 	fresh := startEnv(t, envOptions{pods: []string{"tokens", "keys"}})

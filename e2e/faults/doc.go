@@ -1,14 +1,21 @@
-// Package faults puts trouble into the surroundings of a running waypoint.
+// Package faults injects faults into the environment of a running waypoint.
 //
-// cells.md is a table of all that may happen where the waypoint waits for somebody, and what its client then gets; TestCells tries each row:
+// cells.md is a matrix of every fault that can occur while the waypoint waits
+// for a peer, with the result that the client then sees. TestFaultMatrix runs
+// each row:
 //
-//	go test ./faults -v                                          every cell, with what was measured
-//	go test ./faults -v -run 'TestCells/endpoint/answer/reset'   one of them
+//	go test ./faults -v   # every row, with its measurements
+//	go test ./faults -v -run 'TestFaultMatrix/endpoint/response/reset'   # one row
 //
-// Each party of the table (parties_test.go, control_test.go, client_test.go, files_test.go) has a waypoint of its own, a real process, on what istiod
-// makes of testdata/mesh.yaml. Whoever it speaks to is behind a relay (relay_test.go), which makes the trouble. cells_test.go has a neighbour's requests go
-// on meanwhile, and left_test.go compares what the waypoint holds before and afterwards.
+// Each party in the matrix (parties_test.go, control_plane_test.go,
+// client_test.go, files_test.go) gets a separate waypoint process, with the
+// configuration that istiod generates from testdata/mesh.yaml. Every peer of
+// the waypoint is behind a relay (relay_test.go) that injects the faults.
+// matrix_test.go sends requests to an unaffected service throughout, and
+// leaks_test.go compares the waypoint's resource usage before and after.
 //
-// The other tests are about troubles that need a set-up of their own: a log that nobody reads from the start, and no descriptors left. TestSoak (build
-// tag lab) goes through many troubles, pushes and certificates for a minute or an hour, and looks for a slope.
+// The other tests cover faults that need a dedicated setup: a log that is
+// blocked from startup, and file descriptor exhaustion. TestSoak (build tag
+// lab) cycles through faults, pushes and certificate rotations for a minute or
+// an hour, and checks that resource usage does not grow.
 package faults

@@ -27,13 +27,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// configured is what istiod makes of testdata/mesh.yaml.
+// meshConfigJSON is the xDS configuration that istiod generates from
+// testdata/mesh.yaml.
 //
 //go:embed testdata/mesh.json
 var meshConfigJSON string
 
-// pods are those of testdata/mesh.yaml: the last number of their addresses, their service's too, the port that the waypoint connects to, and what
-// they run.
+// podSpecs describes the pods of testdata/mesh.yaml by name. Each entry has the
+// last octet of the pod's and its service's address, the port that the waypoint
+// connects to, and the server to run (nil for serveApp).
 var podSpecs = map[string]struct {
 	number, port int
 	run          func(net.Listener) error
@@ -52,32 +54,37 @@ var podSpecs = map[string]struct {
 	"long-bare": {21, 80, serveApp}, "asked-bare": {22, 80, serveApp}, "asked": {23, ztun.HBONEPort, nil},
 }
 
-// ownLine is what tells the waypoint's own log from the access log.
+// processLogLine matches the lines of the waypoint's process log, as opposed to
+// its access log.
 var processLogLine = regexp.MustCompile(`(?m)^(time=|panic|fatal|goroutine).*$`)
 
-// surroundings are a mesh with one waypoint. Whoever the waypoint speaks to is behind a relay.
+// A testEnv is a mesh with one waypoint, in which every peer of the waypoint is
+// behind a faultRelay.
 type testEnv struct {
 	t           *testing.T
 	ca          *testmesh.CA
-	address     string // of the waypoint's HBONE port
+	address     string // the waypoint's HBONE address
 	resources   *testmesh.Resources
 	control     *testmesh.ControlPlane
 	proxy       proxyproc.Proxy
-	podRelays   map[string]*faultRelay // by name
-	istiodRelay *faultRelay            // its discovery service
-	caRelay     *faultRelay            // its CA
-	// clients are one node's ztunnel: all who behave share its connection.
+	podRelays   map[string]*faultRelay // by pod name
+	istiodRelay *faultRelay            // in front of the xDS server
+	caRelay     *faultRelay            // in front of the CA
+	// clients acts as one node's ztunnel. All well-behaved clients share its
+	// connection.
 	clients *ztun.Pool
 }
 
-// options are what differs between waypoints.
+// envOptions configures a testEnv and its waypoint.
 type envOptions struct {
-	pods         []string
-	useCA        bool // for its certificate, rather than have it from a file
+	pods []string
+	// useCA makes the waypoint get its certificate from the CA instead of a
+	// file.
+	useCA        bool
 	stdout       *os.File
 	env          []string
-	replacements []string       // old and new parts of the configuration, in turn
-	beforeStart  func(*testEnv) // is called when all is there but the waypoint
+	replacements []string       // old, new string pairs for the xDS config
+	beforeStart  func(*testEnv) // called just before the waypoint starts
 }
 
 func startEnv(t *testing.T, o envOptions) *testEnv {
@@ -136,7 +143,9 @@ func startEnv(t *testing.T, o envOptions) *testEnv {
 	return s
 }
 
-// networks are the surroundings that there have been. Each has addresses of its own, in a range of this process, above those of the benchmark.
+// networkCount is the number of networks allocated so far. Each testEnv gets a
+// separate loopback network, in a range that depends on the process ID and lies
+// above the benchmark's range.
 var networkCount atomic.Int32
 
 func newNetwork() string { return fmt.Sprintf("127.%d.%d", 128+os.Getpid()%100, networkCount.Add(1)) }
@@ -149,7 +158,8 @@ func (s *testEnv) startRelay(addr string, to func() (net.Conn, error)) *faultRel
 	return r
 }
 
-// relayLocal listens on a port that stays free for it while nobody listens there.
+// startLocalRelay starts a relay on a reserved loopback port, so that no other
+// process takes the port while the relay is not listening.
 func (s *testEnv) startLocalRelay(to func() (net.Conn, error)) *faultRelay {
 	s.t.Helper()
 	ports, err := portalloc.Ports(1)
@@ -157,7 +167,8 @@ func (s *testEnv) startLocalRelay(to func() (net.Conn, error)) *faultRelay {
 	return s.startRelay(fmt.Sprint("127.0.0.1:", ports[0]), to)
 }
 
-// startPod runs a pod behind a relay at its address. usual is the application of those that have none of their own.
+// startPod starts the named pod behind a relay at the pod's address. If the pod
+// has no dedicated server, it uses the application at appAddr.
 func (s *testEnv) startPod(name, network, appAddr string) {
 	p := podSpecs[name]
 	ip := fmt.Sprint(network, ".", p.number)
@@ -173,7 +184,7 @@ func (s *testEnv) startPod(name, network, appAddr string) {
 		target = startServer(s.t, server.Serve)
 	}
 	s.podRelays[name] = s.startRelay(netip.AddrPortFrom(netip.MustParseAddr(ip), uint16(p.port)).String(),
-		tcpDialer(target)) //nolint:gosec // a port
+		tcpDialer(target)) // a port fits in uint16
 }
 
 func (s *testEnv) issueIdentity(account string) *ztun.Identity {
@@ -184,7 +195,8 @@ func (s *testEnv) issueIdentity(account string) *ztun.Identity {
 	return &ztun.Identity{SPIFFE: id.SPIFFE, Certificate: id.Certificate, Roots: roots}
 }
 
-// client returns the ztunnel of a client, which finds the waypoint at an address. It is to be closed.
+// newClient returns a client-side ztunnel with the identity of account that
+// connects to the waypoint at address. The caller must close it.
 func (s *testEnv) newClient(account, address string) *ztun.Pool {
 	return &ztun.Pool{
 		Identity: s.issueIdentity(account), Peer: "spiffe://cluster.local/ns/default/sa/waypoint",
@@ -195,7 +207,7 @@ func (s *testEnv) newClient(account, address string) *ztun.Pool {
 	}
 }
 
-// vip is the address of a pod's service.
+// serviceVIP returns the virtual IP and port of the named pod's service.
 func serviceVIP(name string) string {
 	port := 80
 	if name == "session" {
@@ -204,27 +216,31 @@ func serviceVIP(name string) string {
 	return fmt.Sprintf("10.96.62.%d:%d", podSpecs[name].number, port)
 }
 
-// listen runs a server on a free port until the test ends, and returns its address.
+// startServer runs serve on a free loopback port until the test ends, and
+// returns the address.
 func startServer(t *testing.T, serve func(net.Listener) error) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	testutil.NoError(t, err)
 	done := make(chan struct{})
-	go func() { defer close(done); _ = serve(l) }() // ends with the listener
+	go func() { defer close(done); _ = serve(l) }() // returns when the listener is closed
 	t.Cleanup(func() { _ = l.Close(); <-done })
 	return l.Addr().String()
 }
 
-// application answers GET / with a few bytes, and GET /long with 64 KiB in chunks, GET /huge with 6 MiB. What is posted it reads before it answers.
+// serveApp runs the default application. It responds to / with a few bytes, to
+// /long with 64 KiB in chunks, and to /huge with 6 MiB. It reads the whole
+// request body before it responds.
 func serveApp(l net.Listener) error {
 	return serveHTTP(l, func(w http.ResponseWriter, r *http.Request) {
 		if _, err := io.Copy(io.Discard, r.Body); err != nil {
-			panic(http.ErrAbortHandler) // the client has gone
+			panic(http.ErrAbortHandler) // the client disconnected
 		}
 		switch r.URL.Path {
 		case "/huge":
 			for range 6 {
-				_, _ = io.WriteString(w, strings.Repeat("x", 1<<20-1)+"\n") // a client that has gone gets none of it
+				// The client may have disconnected.
+				_, _ = io.WriteString(w, strings.Repeat("x", 1<<20-1)+"\n")
 			}
 			return
 		case "/":
@@ -233,18 +249,18 @@ func serveApp(l net.Listener) error {
 		}
 		for range 64 {
 			fmt.Fprint(w, strings.Repeat("x", 1023)+"\n")
-			_ = http.NewResponseController(w).Flush() // an error shows in the next write
+			_ = http.NewResponseController(w).Flush() // an error also fails the next write
 		}
 	})
 }
 
 func serveHTTP(l net.Listener, f http.HandlerFunc) error {
 	server := &http.Server{Handler: f, ReadHeaderTimeout: time.Minute}
-	defer func() { _ = server.Close() }() // its connections
+	defer func() { _ = server.Close() }() // closes the server's connections
 	return server.Serve(l)
 }
 
-// echo says what it hears.
+// serveEcho runs a TCP echo server on l.
 func serveEcho(l net.Listener) error {
 	for {
 		c, err := l.Accept()
@@ -252,14 +268,15 @@ func serveEcho(l net.Listener) error {
 			return err
 		}
 		go func() {
-			defer func() { _ = c.Close() }() // the copy's error tells
-			_, _ = io.Copy(c, c)             // a client that has gone is no news
+			defer func() { _ = c.Close() }() // best-effort cleanup
+			_, _ = io.Copy(c, c)             // the client may disconnect at any time
 		}()
 	}
 }
 
 func serveHTTPAuthz(l net.Listener) error {
-	return serveHTTP(l, func(http.ResponseWriter, *http.Request) {}) // 200: everything is allowed
+	// Status 200 allows every request.
+	return serveHTTP(l, func(http.ResponseWriter, *http.Request) {})
 }
 
 func serveGRPCAuthz(l net.Listener) error {

@@ -15,8 +15,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// Clients take more connections than the waypoint may have files open. Those that are too many are refused; the pod goes on answering its admin port
-// and probes, the log names the limit, and it serves again when clients leave.
+// TestFileDescriptorExhaustion opens more connections than the waypoint's file
+// descriptor limit allows. It verifies that the admin port keeps responding to
+// probes, that the log names the limit, and that the waypoint accepts
+// connections again after the clients disconnect.
 func TestFileDescriptorExhaustion(t *testing.T) {
 	binary, err := proxyproc.WaypointBinary(t.Context(), t.TempDir())
 	testutil.NoError(t, err)
@@ -37,7 +39,7 @@ func TestFileDescriptorExhaustion(t *testing.T) {
 	for range 300 {
 		c, err := net.DialTimeout("tcp", network+".3:15008", time.Second)
 		if err != nil {
-			break // the queue of those that wait to be accepted is full
+			break // the accept queue is full
 		}
 		clients = append(clients, c)
 	}
@@ -69,7 +71,8 @@ func TestFileDescriptorExhaustion(t *testing.T) {
 	t.Error(last)
 }
 
-// stays tells whether a connection is kept: a client that says nothing is waited for.
+// checkConnStaysOpen returns an error unless the waypoint keeps a new, idle
+// connection to addr open for 200 ms.
 func checkConnStaysOpen(addr string) error {
 	c, err := net.DialTimeout("tcp", addr, time.Second)
 	if err != nil {

@@ -21,12 +21,14 @@ func init() {
 	}}
 }
 
-// output makes trouble with who reads the waypoint's standard output, where its own log and the access log go: a pipe.
+// runStdoutScenario injects a fault into the reader of the pipe that is the
+// waypoint's standard output. Both the process log and the access log are
+// written to that pipe.
 func runStdoutScenario(t *testing.T, _ *testEnv, fault string) outcome {
 	t.Helper()
 	reader, writer, err := os.Pipe()
 	testutil.NoError(t, err)
-	defer func() { _, _ = reader.Close(), writer.Close() }() // one may be closed already
+	defer func() { _, _ = reader.Close(), writer.Close() }() // the reader may already be closed
 	if fault == faultSilence {
 		fillPipe(t, writer)
 	}
@@ -44,11 +46,13 @@ func runStdoutScenario(t *testing.T, _ *testEnv, fault string) outcome {
 			}
 		}()
 	}
-	return worstOutcome(s.clients, "neighbour", faultDuration) // longer than a line waits to be written
+	// Longer than a log line stays buffered.
+	return worstOutcome(s.clients, "neighbour", faultDuration)
 }
 
-// logFile has the waypoint write an access log to a disk that is full, and to a file that cannot be opened for as long as nobody reads it, as on a
-// network disk that is gone.
+// runLogFileScenario makes the waypoint write an access log either to a full
+// disk or to a FIFO without a reader. Opening the FIFO blocks, as it would for
+// a file on an unreachable network disk.
 func runLogFileScenario(t *testing.T, _ *testEnv, fault string) outcome {
 	t.Helper()
 	service := map[string]string{faultRefused: "log-full", faultSilence: "log-unread"}[fault]
@@ -60,7 +64,8 @@ func runLogFileScenario(t *testing.T, _ *testEnv, fault string) outcome {
 	return sendRequest(s.clients, service, "/", clientTimeout)
 }
 
-// certificateFile has something that is no certificate, or nothing, where the waypoint's certificate was.
+// runCertFileScenario overwrites the waypoint's certificate file with garbage,
+// or deletes it.
 func runCertFileScenario(t *testing.T, s *testEnv, fault string) outcome {
 	t.Helper()
 	file := fmt.Sprintf("/proc/%d/cwd/var/run/secrets/workload-spiffe-credentials/cert-chain.pem", s.proxy.PID())
@@ -71,8 +76,8 @@ func runCertFileScenario(t *testing.T, s *testEnv, fault string) outcome {
 	} else {
 		testutil.NoError(t, os.Remove(file))
 	}
-	time.Sleep(500 * time.Millisecond)          // until the waypoint has looked
-	clients := s.newClient("client", s.address) // who connects anew
+	time.Sleep(500 * time.Millisecond)          // let the waypoint notice the change
+	clients := s.newClient("client", s.address) // forces a new TLS handshake
 	defer clients.Close()
 	o := sendRequest(clients, "neighbour", "/", clientTimeout)
 	testutil.NoError(t, os.WriteFile(file, good, 0o600))

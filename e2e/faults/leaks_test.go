@@ -15,15 +15,16 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// holdings are what a waypoint holds.
+// resourceUsage is a snapshot of the resources that a waypoint process holds.
 type resourceUsage struct {
 	goroutines, descriptors int
-	memory                  int64          // bytes in use: heap and stacks
-	stacks                  map[string]int // how many goroutines wait where
+	memory                  int64          // heap and stack bytes in use
+	stacks                  map[string]int // goroutine count by stack trace
 }
 
-// mayGrow is what a waypoint may hold more than before, in bytes: buffers that are kept for the next connection, and metrics of the codes that it
-// has answered.
+// maxMemoryGrowth is the number of bytes by which a waypoint's memory may grow
+// during a test. It allows for pooled buffers and for the metrics of new
+// response codes.
 const maxMemoryGrowth = 1 << 20
 
 var goroutineStackPattern = regexp.MustCompile(`(?m)^(\d+) @.*\n((?:#.*\n)+)`)
@@ -34,7 +35,7 @@ func (s *testEnv) measureUsage() (h resourceUsage, err error) {
 		return h, err
 	}
 	h.descriptors, h.stacks = len(fds), map[string]int{}
-	for range 2 { // what a pool holds survives one collection
+	for range 2 { // pooled objects survive one collection
 		if h.memory, err = s.proxy.(proxyproc.MemoryReporter).InUse(); err != nil {
 			return h, err
 		}
@@ -54,13 +55,16 @@ func (s *testEnv) measureUsage() (h resourceUsage, err error) {
 	return h, nil
 }
 
-// learned has the waypoint make what it keeps: connections to its other ports, for one.
+// warmUp takes a first measurement so that the waypoint allocates the
+// long-lived resources that measuring needs, such as connections to its other
+// ports.
 func (s *testEnv) warmUp() error {
 	_, err := s.measureUsage()
 	return err
 }
 
-// settled returns what the waypoint holds when it has one connection to each pod, and has nothing to do.
+// idleUsage returns the resource usage of the waypoint when it is idle and has
+// one connection to each pod.
 func (s *testEnv) idleUsage(t *testing.T) resourceUsage {
 	t.Helper()
 	s.clients.Close()
@@ -68,20 +72,22 @@ func (s *testEnv) idleUsage(t *testing.T) resourceUsage {
 		s.podRelays[name].closeConns()
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.podRelays)) {
-		if podSpecs[name].run == nil && name != "tokens" { // whose keys may be to be fetched yet
+		if podSpecs[name].run == nil && name != "tokens" { // its JWKS may not have been fetched yet
 			testutil.NoError(t, waitForService(s.clients, name))
 		}
 		if name == "session" {
 			testutil.NoError(t, s.waitForTCPSession())
 		}
 	}
-	time.Sleep(2500 * time.Millisecond) // goroutines of idle tunnels end after a second or two
+	time.Sleep(2500 * time.Millisecond) // idle tunnels release goroutines within 2 s
 	h, err := s.measureUsage()
 	testutil.NoError(t, err)
 	return h
 }
 
-// left fails the test if the waypoint goes on holding more than before. Of connections to pods there may be one more to each, as long as these last.
+// checkNoLeaks fails the test if the waypoint keeps holding more resources than
+// in before. Until its upstream connections are dropped, the waypoint may have
+// one extra connection to each pod.
 func (s *testEnv) checkNoLeaks(t *testing.T, before resourceUsage) {
 	t.Helper()
 	s.clients.Close()
@@ -98,7 +104,7 @@ func (s *testEnv) checkNoLeaks(t *testing.T, before resourceUsage) {
 			break
 		}
 	}
-	for range 3 { // what is under way for a moment does not count
+	for range 3 { // retry to ignore briefly in-flight work
 		if now = s.idleUsage(t); now.goroutines <= before.goroutines && now.descriptors <= before.descriptors &&
 			now.memory <= before.memory+maxMemoryGrowth {
 			break

@@ -10,25 +10,29 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// machine tells how busy this machine is with others: how long something takes that takes no time. What a waypoint seems to wait may be that.
+// machineLoad measures the scheduling delay that other load on this machine
+// causes. The tests add that delay to their time limits, so that it is not
+// blamed on the waypoint.
 var machineLoad loadMonitor
 
 type loadMonitor struct {
 	mu           sync.Mutex
 	delays       []delaySample
-	sleepStart   time.Time     // since when the watch pauses; zero: it does not
-	startupDelay time.Duration // how much longer than usual a waypoint took to start, at worst
+	sleepStart   time.Time     // start of the current pause, or zero
+	startupDelay time.Duration // worst waypoint startup time above normal
 }
 
 type delaySample struct {
-	at       time.Time     // when it was over
-	duration time.Duration // for a whole request
+	at       time.Time     // when the sample ended
+	duration time.Duration // estimated delay for a whole request
 }
 
-// steps are how many such things a request consists of: the client, the waypoint and the pod, on the way there and back.
+// hopsPerRequest is the number of scheduling delays in one request: the client,
+// the waypoint and the pod, in both directions.
 const hopsPerRequest = 6
 
-// watch sends a byte back and forth until the test ends.
+// start begins to measure delays by sending a byte to an echo server and back
+// until the test ends.
 func (m *loadMonitor) start(t *testing.T) {
 	t.Helper()
 	c, err := net.Dial("tcp", startServer(t, serveEcho))
@@ -42,7 +46,7 @@ func (m *loadMonitor) start(t *testing.T) {
 				return // the test has ended
 			}
 			if _, err := io.ReadFull(c, b); err != nil {
-				return // likewise
+				return // the test has ended
 			}
 			m.mu.Lock()
 			m.delays = append(m.delays, delaySample{time.Now(), hopsPerRequest * time.Since(began)})
@@ -52,10 +56,12 @@ func (m *loadMonitor) start(t *testing.T) {
 	t.Cleanup(func() { _ = c.Close(); <-done })
 }
 
-// between is how long the watch pauses.
+// probeInterval is how long the monitor sleeps between probes.
 const probeInterval = 20 * time.Millisecond
 
-// pause notes by how much it oversleeps: the watch spends nearly all its time here, so this is where it is when the process is held up.
+// pause sleeps for probeInterval and records by how much it overslept. The
+// monitor spends nearly all of its time here, so this is where a stall of the
+// process shows up.
 func (m *loadMonitor) pause() {
 	m.mu.Lock()
 	m.sleepStart = time.Now()
@@ -67,12 +73,13 @@ func (m *loadMonitor) pause() {
 	m.sleepStart = time.Time{}
 }
 
-// busy is how much longer than usual a request may have taken at some moment since began.
+// maxDelaySince returns the longest delay that machine load may have added to a
+// request since began.
 func (m *loadMonitor) maxDelaySince(began time.Time) time.Duration {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	longest := m.startupDelay
-	if !m.sleepStart.IsZero() { // who asks may have woken first
+	if !m.sleepStart.IsZero() { // the caller may have woken first
 		longest = max(longest, time.Since(m.sleepStart)-probeInterval)
 	}
 	for i := len(m.delays) - 1; i >= 0 && m.delays[i].at.After(began.Add(-time.Second)); i-- {
@@ -81,10 +88,12 @@ func (m *loadMonitor) maxDelaySince(began time.Time) time.Duration {
 	return longest
 }
 
-// usualStart is more than a waypoint takes to start on a machine that has nothing else to do.
+// normalStartupTime is an upper bound on the time that a waypoint takes to
+// start on an idle machine.
 const normalStartupTime = time.Second
 
-// started notes how long a waypoint took until it was ready, without any trouble.
+// recordStartup records how long a waypoint took to become ready without any
+// injected fault.
 func (m *loadMonitor) recordStartup(took time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -15,8 +15,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// A node's log agent hangs, and the pipe that is the waypoint's standard output is full. The waypoint starts, takes its configuration,
-// becomes ready, and ends when it is told to.
+// TestBlockedStdoutDoesNotBlockWaypoint simulates a hung log agent by filling
+// the pipe that is the waypoint's standard output. It verifies that the
+// waypoint still starts, applies its configuration, becomes ready, and exits on
+// SIGTERM.
 func TestBlockedStdoutDoesNotBlockWaypoint(t *testing.T) {
 	reader, writer, err := os.Pipe()
 	testutil.NoError(t, err)
@@ -33,7 +35,8 @@ func TestBlockedStdoutDoesNotBlockWaypoint(t *testing.T) {
 	}
 }
 
-// fill writes until there is no room, in a pipe that is as large as the waypoint may make it.
+// fillPipe grows pipe to the largest size that the waypoint may set, and writes
+// to it until it is full.
 func fillPipe(t *testing.T, pipe *os.File) {
 	t.Helper()
 	c, err := pipe.SyscallConn()

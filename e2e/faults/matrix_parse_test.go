@@ -12,19 +12,22 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// cell is a row of cells.md.
+// A matrixRow is one row of the fault matrix in cells.md.
 type matrixRow struct {
 	party, stage, fault    string
-	wantResult             string // what the client gets
+	wantResult             string // the result that the client must see
 	minElapsed, maxElapsed time.Duration
 }
 
 func (c matrixRow) String() string { return c.party + ", " + c.stage + ", " + c.fault }
 
-// atOnce is less than any time for which the waypoint waits.
+// immediateLimit is the longest delay that counts as immediate. It is shorter
+// than any of the waypoint's timeouts.
 const immediateLimit = 1500 * time.Millisecond
 
-// readCells reads cells.md: the table of cells, and the one of those that are absent.
+// readMatrix parses cells.md and returns the rows to test. It fails the test
+// unless every combination of party, stage and fault appears exactly once,
+// either as a row to test or in the table of omitted cases.
 func readMatrix(t *testing.T) (cells []matrixRow) {
 	t.Helper()
 	text, err := os.ReadFile("cells.md")
@@ -37,7 +40,7 @@ func readMatrix(t *testing.T) (cells []matrixRow) {
 		}
 		switch {
 		case len(row) < 4 || strings.HasPrefix(row[0], "--") || row[0] == "Party":
-		case len(row) == 4 && row[3] != "": // absent, for a reason
+		case len(row) == 4 && row[3] != "": // an omitted case with its reason
 			for f := range strings.SplitSeq(row[2], ", ") {
 				rowCounts[row[0]+": "+row[1]+": "+f]++
 			}
@@ -69,7 +72,8 @@ func readMatrix(t *testing.T) (cells []matrixRow) {
 	return cells
 }
 
-// times reads when something happens: "immediately", "after 2 s", "after 2 to 6 s".
+// parseElapsedRange converts a time specification such as "immediately", "after
+// 2 s" or "after 2 to 6 s" into a range that includes some tolerance.
 func parseElapsedRange(text string) (from, to time.Duration, err error) {
 	if text == "immediately" {
 		return 0, immediateLimit, nil
@@ -90,7 +94,8 @@ func parseElapsedRange(text string) (from, to time.Duration, err error) {
 	return in(seconds[0]) * 9 / 10, in(seconds[len(seconds)-1]) + immediateLimit, nil
 }
 
-// check says what of an outcome is not as the cell promises. busy is what the machine may have added to the time.
+// check returns an error if o does not match the row. The busy argument is the
+// delay that machine load may have added.
 func (c matrixRow) check(o outcome, busy time.Duration) error {
 	if o.result != c.wantResult || o.elapsed < c.minElapsed || o.elapsed > c.maxElapsed+busy {
 		return fmt.Errorf("a client gets %s after %s; want %s after %s to %s", o.result,

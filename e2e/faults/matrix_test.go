@@ -9,8 +9,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// TestCells is the bench of troubles: what cells.md promises, cell by cell. Each party has a waypoint of its own, with a neighbour whose requests go on
-// all the time and must not notice anything. Afterwards the waypoint holds what it held before.
+// TestFaultMatrix verifies every row of cells.md. Each party gets a separate
+// waypoint, which also serves continuous requests to a neighbor service that
+// the faults must not affect. Afterward, the waypoint must not hold more
+// resources than before.
 func TestFaultMatrix(t *testing.T) {
 	cells := readMatrix(t)
 	machineLoad.start(t)
@@ -23,7 +25,7 @@ func TestFaultMatrix(t *testing.T) {
 			testutil.NoError(t, s.warmUp())
 			before := s.idleUsage(t)
 			stop := s.startNeighborTraffic()
-			t.Cleanup(func() { // when all cells have ended
+			t.Cleanup(func() { // runs after all rows have finished
 				stop(t)
 				s.checkNoLeaks(t, before)
 			})
@@ -53,20 +55,21 @@ func (c matrixRow) run(t *testing.T, s *testEnv, f scenario) {
 	}
 }
 
-// neighbour makes requests to another service, on the connection of the clients that have trouble, until the function that it returns is called. That
-// one fails the test if any of them failed, or took long.
+// startNeighborTraffic sends requests to an unaffected service, on the same
+// connection as the clients that see faults, until the returned function is
+// called. That function fails the test if any request failed or was slow.
 func (s *testEnv) startNeighborTraffic() func(t *testing.T) {
 	quit := make(chan struct{})
 	var wg sync.WaitGroup
 	var mu sync.Mutex
 	var failures []string
 	requests, slowest, first := 0, time.Duration(0), time.Now()
-	for _, keep := range []bool{true, false} { // in one tunnel, and in a new one each
+	for _, keep := range []bool{true, false} { // one reused tunnel, then one per request
 		client := s.clients.HTTP(serviceVIP("neighbour"), keep)
 		wg.Go(func() {
 			for {
 				began := time.Now()
-				result := classifyResponse(client.Get("http://neighbour/")) //nolint:bodyclose // answer does
+				result := classifyResponse(client.Get("http://neighbour/")) //nolint:bodyclose // classifyResponse closes the body
 				took := time.Since(began)
 				mu.Lock()
 				requests++

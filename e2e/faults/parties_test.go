@@ -10,18 +10,21 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// try makes trouble of one kind in one place, sends a client and tells what that got. When it returns the trouble is over, and everything works again.
+// A scenario injects fault at one stage, runs a client and returns the client's
+// outcome. When it returns, the fault has ended and the waypoint has recovered.
 type scenario func(t *testing.T, s *testEnv, fault string) outcome
 
-// party is somebody whom the waypoint waits for.
+// A party is a peer or resource that the waypoint waits for, with one scenario
+// for each stage at which a fault can occur.
 type party struct {
 	envOptions
 	scenarios map[string]scenario
-	// inTurn tells that trouble in one place would disturb the others.
+	// sequential is true if the scenarios cannot run in parallel, because a
+	// fault in one would disturb the others.
 	sequential bool
 }
 
-// parties are those of cells.md.
+// parties holds the parties of cells.md by name.
 var parties = map[string]party{
 	"endpoint": {envOptions: envOptions{pods: []string{"pod", "asked", "limited", "long", "session"}},
 		scenarios: map[string]scenario{
@@ -52,7 +55,9 @@ var parties = map[string]party{
 	}},
 }
 
-// at makes trouble with one pod while a client asks a service. Who refuses does so when the waypoint connects.
+// podFaultScenario returns a scenario that injects a fault into the connection
+// to pod while a client requests path from service. The fault occurs at when,
+// except that "connection refused" always occurs on connect.
 func podFaultScenario(pod, service, path string, when faultTiming) scenario {
 	return func(t *testing.T, s *testEnv, fault string) outcome {
 		t.Helper()
@@ -69,7 +74,9 @@ func podFaultScenario(pod, service, path string, when faultTiming) scenario {
 	}
 }
 
-// reports makes trouble with a collector while a service's requests are reported to it, a second after they were made.
+// collectorScenario returns a scenario that injects a fault into the collector
+// pod while clients send requests to service. The waypoint reports each request
+// to the collector about a second later.
 func collectorScenario(pod, service string) scenario {
 	return func(t *testing.T, s *testEnv, fault string) outcome {
 		t.Helper()
@@ -86,7 +93,8 @@ func collectorScenario(pod, service string) scenario {
 	}
 }
 
-// inTime is about answers. Whoever is silent has a service whose route gives two seconds for an answer.
+// runResponseScenario injects a fault in place of an endpoint's response. For
+// the silence fault, it uses a service with a route timeout of two seconds.
 func runResponseScenario(t *testing.T, s *testEnv, fault string) outcome {
 	t.Helper()
 	service := "asked"
@@ -96,7 +104,8 @@ func runResponseScenario(t *testing.T, s *testEnv, fault string) outcome {
 	return podFaultScenario(service, service, "/", onNextData)(t, s, fault)
 }
 
-// session makes trouble in a TCP session that is open, or, where nobody listens, in one that is to be opened.
+// runTCPSessionScenario injects a fault into an open TCP session. For
+// "connection refused", it injects the fault before the session is opened.
 func runTCPSessionScenario(t *testing.T, s *testEnv, fault string) outcome {
 	t.Helper()
 	r := s.podRelays["session"]
@@ -112,13 +121,14 @@ func runTCPSessionScenario(t *testing.T, s *testEnv, fault string) outcome {
 		testutil.NoError(t, r.startFault(fault, onNextData))
 	}
 	o := sendAndAwaitEcho(c, "is anybody there?")
-	_ = c.Close() // whatever came of it
+	_ = c.Close() // the outcome is already known
 	testutil.NoError(t, r.endFault())
 	testutil.NoError(t, s.waitForTCPSession())
 	return o
 }
 
-// carriesSessions waits until a TCP session works.
+// waitForTCPSession waits up to recoveryTimeout for a new TCP session to echo
+// data.
 func (s *testEnv) waitForTCPSession() error {
 	var result string
 	for began := time.Now(); time.Since(began) < recoveryTimeout; time.Sleep(50 * time.Millisecond) {
@@ -127,7 +137,7 @@ func (s *testEnv) waitForTCPSession() error {
 			return err
 		}
 		result = sendAndAwaitEcho(c, "hello").result
-		_ = c.Close() // whatever came of it
+		_ = c.Close() // the outcome is already known
 		if result == resultEchoed {
 			return nil
 		}
@@ -135,7 +145,7 @@ func (s *testEnv) waitForTCPSession() error {
 	return errors.New("when all is well again, a session gets " + result)
 }
 
-// say writes something into a session and waits for the echo.
+// sendAndAwaitEcho writes text to the TCP session c and waits for the echo.
 func sendAndAwaitEcho(c net.Conn, text string) outcome {
 	began, got := time.Now(), make(chan string, 1)
 	go func() {

@@ -14,39 +14,46 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// What can happen where the waypoint waits for somebody.
+// These are the faults that can occur while the waypoint waits for a peer.
 const (
-	faultRefused = "refused" // nobody listens
+	faultRefused = "refused" // no listener on the port
 	faultReset   = "reset"   // the connection is reset
-	faultClose   = "end"     // it is closed in order
-	faultSilence = "silence" // it stays, and nothing comes
-	faultSlow    = "slow"    // everything comes, in small pieces with pauses
-	faultGarbage = "garbage" // something else comes than is waited for
+	faultClose   = "end"     // the connection is closed gracefully
+	faultSilence = "silence" // the connection is open but sends nothing
+	faultSlow    = "slow"    // data arrives in small, delayed chunks
+	faultGarbage = "garbage" // unexpected bytes arrive
 )
 
 var allFaults = []string{faultRefused, faultReset, faultClose, faultSilence, faultSlow, faultGarbage}
 
-// moment is when a fault strikes a connection.
+// A faultTiming is the point in a connection's life at which a fault occurs.
 type faultTiming int
 
 const (
-	onConnect  faultTiming = iota // as soon as it is there; those that were there before are closed
-	onNextData                    // with the next bytes for the waypoint
-	midBody                       // when some kilobytes have passed
+	// onConnect applies the fault as soon as a connection is opened. Existing
+	// connections are closed.
+	onConnect  faultTiming = iota
+	onNextData             // with the next bytes for the waypoint
+	midBody                // after midBodyOffset bytes
 )
 
-// amid is how many bytes pass before a fault within an answer.
+// midBodyOffset is the number of bytes that are relayed before a midBody fault
+// occurs.
 const midBodyOffset = 8 << 10
 
-// relay stands where somebody is whom the waypoint speaks to, and leads each connection to them. Until there is trouble, neither side notices it.
+// A faultRelay is a TCP relay between the waypoint and one of its peers. It is
+// transparent to both sides until a fault is started.
 type faultRelay struct {
-	addr string                   // where it listens
-	dial func() (net.Conn, error) // who is behind it
-	// client tells that the waypoint is behind it, not before it: the fault strikes what a client says.
+	addr string                   // listen address
+	dial func() (net.Conn, error) // connects to the relay's target
+	// frontsWaypoint is true if the relay's target is the waypoint rather than
+	// a peer. Faults then affect the data that a client sends.
 	frontsWaypoint bool
 
-	mu       sync.Mutex
-	listener io.Closer // a listener, or a deaf one; nil: nobody listens
+	mu sync.Mutex
+	// listener is a [net.Listener], a fullBacklogListener, or nil if the relay
+	// is not listening.
+	listener io.Closer
 	fault    *activeFault
 	conns    map[*relayedConn]bool
 	wg       sync.WaitGroup
@@ -58,16 +65,16 @@ type activeFault struct {
 	ended  chan struct{}
 }
 
-// link is a connection through a relay.
+// A relayedConn is one connection through a faultRelay.
 type relayedConn struct {
 	waypoint, peer net.Conn
 	blackholed     atomic.Bool
 }
 
 func (l *relayedConn) close() {
-	_ = l.waypoint.Close() // either side may have gone
+	_ = l.waypoint.Close() // the connection may already be closed
 	if l.peer != nil {
-		_ = l.peer.Close() // likewise
+		_ = l.peer.Close() // the connection may already be closed
 	}
 }
 
@@ -76,7 +83,7 @@ func newRelay(addr string, to func() (net.Conn, error)) (*faultRelay, error) {
 	return r, r.open()
 }
 
-// toAddress is for relays whose other side listens.
+// tcpDialer returns a relay dial function that connects to address.
 func tcpDialer(address string) func() (net.Conn, error) {
 	return func() (net.Conn, error) { return net.DialTimeout("tcp", address, 5*time.Second) }
 }
@@ -93,7 +100,7 @@ func (r *faultRelay) open() error {
 		for {
 			c, err := l.Accept()
 			if err != nil {
-				return // it is closed
+				return // the listener is closed
 			}
 			r.wg.Go(func() { r.serve(c) })
 		}
@@ -104,7 +111,7 @@ func (r *faultRelay) open() error {
 func (r *faultRelay) close() {
 	r.mu.Lock()
 	if r.listener != nil {
-		_ = r.listener.Close() // nothing hangs on it
+		_ = r.listener.Close() // the error is irrelevant
 	}
 	r.listener = nil
 	for l := range r.conns {
@@ -114,7 +121,7 @@ func (r *faultRelay) close() {
 	r.wg.Wait()
 }
 
-// begin makes trouble of a kind, from now on until over is called.
+// startFault injects a fault with the given timing until endFault is called.
 func (r *faultRelay) startFault(fault string, at faultTiming) error {
 	r.mu.Lock()
 	r.fault = &activeFault{fault, at, make(chan struct{})}
@@ -137,7 +144,9 @@ func (r *faultRelay) startFault(fault string, at faultTiming) error {
 	return err
 }
 
-// strand makes the connections that there are silent for good, as if the host behind them had gone. New ones are led to another.
+// blackholeConns makes the existing connections permanently drop the data for
+// the waypoint, as if the peer's host had disappeared. New connections are not
+// affected.
 func (r *faultRelay) blackholeConns() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -154,7 +163,8 @@ func (r *faultRelay) closeConns() {
 	}
 }
 
-// over ends the trouble. Connections that it has struck are gone.
+// endFault ends the current fault. Connections that the fault was applied to do
+// not recover.
 func (r *faultRelay) endFault() error {
 	r.mu.Lock()
 	t := r.fault
@@ -178,13 +188,13 @@ func (r *faultRelay) currentFault() *activeFault {
 	return r.fault
 }
 
-// serve carries one connection.
+// serve relays one accepted connection.
 func (r *faultRelay) serve(accepted net.Conn) {
 	l := &relayedConn{waypoint: accepted}
 	defer l.close()
 	dialed, err := r.dial()
 	if err != nil {
-		return // whoever is there has gone, too
+		return // the target is unreachable too
 	}
 	if l.peer = dialed; r.frontsWaypoint {
 		l.waypoint, l.peer = dialed, accepted
@@ -210,17 +220,19 @@ func (r *faultRelay) serve(accepted net.Conn) {
 	<-done
 }
 
-// pass copies one way, with the end.
+// copyAndClose copies data in one direction and then propagates the half-close
+// or reset.
 func copyAndClose(to, from net.Conn) {
 	if _, err := io.Copy(to, from); errors.Is(err, unix.ECONNRESET) {
-		_ = to.(*net.TCPConn).SetLinger(0) // so that it is a reset on the other side, too
+		_ = to.(*net.TCPConn).SetLinger(0) // propagate the reset
 		_ = to.Close()
 		return
 	}
-	_ = to.(*net.TCPConn).CloseWrite() // it may have gone
+	_ = to.(*net.TCPConn).CloseWrite() // the peer may have disconnected
 }
 
-// carry copies what the other side says to the waypoint, until trouble strikes.
+// copyToWaypoint copies the peer's data to the waypoint, and applies the
+// current fault when it is due.
 func (r *faultRelay) copyToWaypoint(l *relayedConn) {
 	var seen *activeFault
 	passed, b := 0, make([]byte, 16<<10)
@@ -239,7 +251,7 @@ func (r *faultRelay) copyToWaypoint(l *relayedConn) {
 			if t.timing == midBody {
 				before = max(n-(passed-midBodyOffset), 0)
 			}
-			_, _ = l.waypoint.Write(b[:before]) // if it has gone, nothing can strike it
+			_, _ = l.waypoint.Write(b[:before]) // the waypoint may have disconnected
 			t.apply(l.waypoint)
 			return
 		default:
@@ -247,13 +259,13 @@ func (r *faultRelay) copyToWaypoint(l *relayedConn) {
 			err = errors.Join(err, failed)
 		}
 		if err != nil {
-			_ = l.waypoint.(*net.TCPConn).CloseWrite() // it may have gone
+			_ = l.waypoint.(*net.TCPConn).CloseWrite() // the waypoint may have disconnected
 			return
 		}
 	}
 }
 
-// trickle writes slowly: a kilobyte every 20 ms.
+// writeSlowly writes b to c at 1 KiB every 20 ms.
 func writeSlowly(c net.Conn, b []byte) error {
 	for len(b) > 0 {
 		n, err := c.Write(b[:min(len(b), 1<<10)])
@@ -266,15 +278,18 @@ func writeSlowly(c net.Conn, b []byte) error {
 	return nil
 }
 
-// strike is what happens to a connection, instead of what was meant for the waypoint.
+// apply performs the fault on c in place of the data that was meant for the
+// waypoint.
 func (t *activeFault) apply(c net.Conn) {
 	switch t.kind {
 	case faultClose:
-		_ = c.(*net.TCPConn).CloseWrite() // it may have gone; so below
+		_ = c.(*net.TCPConn).CloseWrite() // the waypoint may have disconnected
 		return
 	case faultGarbage:
-		// More than a record of TLS, or who is in the middle of one would wait for its rest.
-		_, _ = c.Write(bytes.Repeat([]byte{0x15, 0xff, '\n'}, 10<<10)) // whoever closes the connection does not want it all
+		// Send more than one TLS record's worth, or a reader in the middle of a
+		// record would wait for the rest. The waypoint may close before the
+		// end.
+		_, _ = c.Write(bytes.Repeat([]byte{0x15, 0xff, '\n'}, 10<<10))
 		fallthrough
 	case faultSilence:
 		<-t.ended
@@ -283,7 +298,8 @@ func (t *activeFault) apply(c net.Conn) {
 	_ = c.Close()
 }
 
-// deaf is a socket whose queue of new connections is full: the kernel does not answer who wants another one, as if the host had gone.
+// A fullBacklogListener is a listening socket whose accept queue is full. The
+// kernel ignores new connection attempts, as if the host had disappeared.
 type fullBacklogListener struct {
 	fd      int
 	clients []net.Conn
@@ -309,7 +325,7 @@ func listenWithFullBacklog(addr string) (*fullBacklogListener, error) {
 		c, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
 		cancel()
 		if err != nil {
-			return d, nil //nolint:nilerr // it is full
+			return d, nil //nolint:nilerr // the accept queue is full
 		}
 		d.clients = append(d.clients, c)
 	}
@@ -318,7 +334,7 @@ func listenWithFullBacklog(addr string) (*fullBacklogListener, error) {
 
 func (d *fullBacklogListener) Close() error {
 	for _, c := range d.clients {
-		_ = c.Close() // nobody has spoken on it
+		_ = c.Close() // the connection was never used
 	}
 	return unix.Close(d.fd)
 }

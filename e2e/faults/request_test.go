@@ -15,29 +15,31 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/lab/ztun"
 )
 
-// outcome is what a client got, and when.
+// An outcome is the result that a client saw and how long the client waited for
+// it.
 type outcome struct {
 	result  string
 	elapsed time.Duration
 }
 
-// What clients get beside the status of an answer.
+// These are the results that a client can see other than an HTTP status code.
 const (
-	resultNothing      = "nothing"              // for as long as it waits
-	resultClosed       = "a closed connection"  // of the connection, or of the tunnel
-	resultEchoed       = "an echo"              // in a TCP session
-	resultTruncated    = "a truncated response" // an answer that does not end as it should
-	resultComplete     = "the whole response"   // a long answer, to the end
-	resultDisconnected = "(disconnected)"       // a client that has gone gets nothing
+	resultNothing      = "nothing"              // the client timed out
+	resultClosed       = "a closed connection"  // the connection or the tunnel was closed
+	resultEchoed       = "an echo"              // a TCP session echoed the data
+	resultTruncated    = "a truncated response" // the response body was incomplete
+	resultComplete     = "the whole response"   // a long response arrived in full
+	resultDisconnected = "(disconnected)"       // the client itself disconnected
 )
 
-// patience is how long clients wait.
+// clientTimeout is how long a client waits for a response.
 const clientTimeout = 8 * time.Second
 
-// soon is how long it may take until everything works again after a trouble.
+// recoveryTimeout is how long the waypoint may take to recover after a fault
+// ends.
 const recoveryTimeout = 5 * time.Second
 
-// works waits until a service answers.
+// waitForService waits up to recoveryTimeout for service to respond with 200.
 func waitForService(clients *ztun.Pool, service string) error {
 	return waitForServiceWithin(recoveryTimeout, clients, service)
 }
@@ -53,7 +55,8 @@ func waitForServiceWithin(limit time.Duration, clients *ztun.Pool, service strin
 	return errors.New("when all is well again, a client of " + service + " gets " + o.result)
 }
 
-// worst asks a service again and again for some time, and returns what was not 200, or else took longest.
+// worstOutcome sends requests to service for the given duration. It returns the
+// first outcome that is not a 200, or otherwise the slowest outcome.
 func worstOutcome(clients *ztun.Pool, service string, duration time.Duration) (slowest outcome) {
 	for began := time.Now(); time.Since(began) < duration; time.Sleep(50 * time.Millisecond) {
 		o := sendRequest(clients, service, "/", clientTimeout)
@@ -67,24 +70,25 @@ func worstOutcome(clients *ztun.Pool, service string, duration time.Duration) (s
 	return slowest
 }
 
-// ask makes one request in a tunnel of its own.
+// sendRequest sends one GET request for path to service in a new tunnel and
+// returns the outcome.
 func sendRequest(clients *ztun.Pool, service, path string, timeout time.Duration) outcome {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+service+path, nil)
 	if err != nil {
-		panic(err) // a constant
+		panic(err) // the URL is built from constants
 	}
 	if service == "tokens" {
 		t, err := newJWT()
 		if err != nil {
-			panic(err) // its parts are constants
+			panic(err) // the token is built from constants
 		}
 		r.Header.Set("Authorization", "Bearer "+t)
 	}
 	client := ztun.NewHTTPClient(func(dial context.Context, authority string) (net.Conn, error) {
 		c, err := clients.Connect(dial, authority)
-		if err == nil { // who has waited for long enough gives the tunnel up
+		if err == nil { // reset the tunnel when the client times out
 			context.AfterFunc(ctx, func() {
 				if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 					c.(interface{ Reset(http2.ErrCode) }).Reset(http2.ErrCodeCancel)
@@ -93,19 +97,20 @@ func sendRequest(clients *ztun.Pool, service, path string, timeout time.Duration
 		}
 		return c, err
 	}, serviceVIP(service), false)
-	client.Timeout = 0 // ctx has it
+	client.Timeout = 0 // ctx carries the timeout
 	began := time.Now()
-	result := classifyResponse(client.Do(r)) //nolint:bodyclose // answer does
-	if ctx.Err() != nil {                    // it has not been cancelled yet
+	result := classifyResponse(client.Do(r)) //nolint:bodyclose // classifyResponse closes the body
+	if ctx.Err() != nil {                    // not canceled yet, so this is the timeout
 		result = resultNothing
 	}
-	if result == resultClosed && path == "/long" { // the reset has overtaken what had come of the answer
+	if result == resultClosed && path == "/long" { // the reset overtook the partial response
 		result = resultTruncated
 	}
 	return outcome{result, time.Since(began)}
 }
 
-// answer reads an answer to its end and says what it is.
+// classifyResponse reads and closes the body of a. It returns the status code
+// as a string, or one of the result constants.
 func classifyResponse(a *http.Response, err error) string {
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):
@@ -113,7 +118,7 @@ func classifyResponse(a *http.Response, err error) string {
 	case err != nil:
 		return resultClosed
 	}
-	defer func() { _ = a.Body.Close() }() // read, or broken off
+	defer func() { _ = a.Body.Close() }() // the body was read or aborted
 	body, err := io.ReadAll(a.Body)
 	switch ends := bytes.HasSuffix(body, []byte("\n")); {
 	case a.StatusCode != http.StatusOK:

@@ -16,7 +16,8 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 )
 
-// takeHTTP and takeGRPC are collectors: they take whatever is reported.
+// serveHTTPCollector runs an HTTP telemetry collector that accepts and discards
+// every report.
 func serveHTTPCollector(l net.Listener) error {
 	return serveHTTP(l, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusAccepted) })
 }
@@ -26,21 +27,21 @@ func serveGRPCCollector(l net.Listener) error {
 		method, _ := grpc.MethodFromServerStream(stream)
 		for {
 			if err := stream.RecvMsg(&emptypb.Empty{}); err != nil {
-				return nil //nolint:nilerr // the waypoint has ended the stream
+				return nil //nolint:nilerr // the waypoint closed the stream
 			}
-			if strings.HasSuffix(method, "/Export") { // a single question
+			if strings.HasSuffix(method, "/Export") { // a unary call
 				return stream.SendMsg(&emptypb.Empty{})
 			}
 		}
 	})).Serve(l)
 }
 
-// signer is the issuer of the tokens.
+// issuerKey returns the private key that signs the test JWTs.
 var issuerKey = sync.OnceValues(func() (*ecdsa.PrivateKey, error) {
 	return ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 })
 
-// keys serves the public half of its key.
+// serveJWKS serves the public key of issuerKey as a JWKS.
 func serveJWKS(l net.Listener) error {
 	key, err := issuerKey()
 	if err != nil {
@@ -50,11 +51,11 @@ func serveJWKS(l net.Listener) error {
 		set := jose.JSONWebKeySet{
 			Keys: []jose.JSONWebKey{{Key: key.Public(), KeyID: "k", Algorithm: "ES256", Use: "sig"}},
 		}
-		_ = json.NewEncoder(w).Encode(set) // a waypoint that has gone needs no keys
+		_ = json.NewEncoder(w).Encode(set) // the waypoint may have disconnected
 	})
 }
 
-// token is one that is good for an hour.
+// newJWT returns a signed JWT that is valid for one hour.
 func newJWT() (string, error) {
 	key, err := issuerKey()
 	if err != nil {

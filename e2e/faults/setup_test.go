@@ -11,8 +11,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// start runs a waypoint on network.3, with one service whose pod is network.2, and returns when it is ready. Its standard output goes to stdout, or
-// nil: to its log.
+// startWaypoint starts a waypoint at network+".3", with one service whose pod
+// is at network+".2", and returns when the waypoint is ready. The waypoint's
+// standard output goes to stdout, or to its captured log if stdout is nil.
 func startWaypoint(t *testing.T, binary, network string, stdout *os.File) proxyproc.Proxy {
 	t.Helper()
 	ca, err := testmesh.NewCA()
@@ -36,11 +37,12 @@ func startWaypoint(t *testing.T, binary, network string, stdout *os.File) proxyp
 	return proxy
 }
 
-// TestMain has the cells run all at the same time: they wait, and compute little.
+// TestMain raises the test parallelism to 64, because the tests mostly wait and
+// use little CPU.
 func TestMain(m *testing.M) {
 	flag.Parse()
 	if err := flag.Set("test.parallel", "64"); err != nil {
-		panic(err) // there is such a flag
+		panic(err) // the flag is always defined
 	}
 	os.Exit(m.Run())
 }

@@ -21,11 +21,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// cycle is how long clients are busy before they leave and the waypoint is looked at.
+// loadCycleDuration is how long the clients send requests before they
+// disconnect and the waypoint's resource usage is measured.
 const loadCycleDuration = 3 * time.Second
 
-// TestSoak lives through weeks in minutes: certificates last for seconds and connections too, a push comes each second, pods fail, and clients come and
-// go. What the waypoint holds whenever nobody is there must not grow. It takes a minute, or as long as GOWAYPOINT_SOAK says ("1h").
+// TestSoak compresses weeks of operation into minutes. Certificates and
+// connections expire within seconds, a push arrives every second, pods fail,
+// and clients connect and disconnect. The test verifies that the waypoint's
+// idle resource usage does not grow. It runs for one minute, or for the
+// duration in GOWAYPOINT_SOAK (such as "1h").
 func TestSoak(t *testing.T) {
 	length, err := time.ParseDuration(cmp.Or(os.Getenv("GOWAYPOINT_SOAK"), "1m"))
 	testutil.NoError(t, err)
@@ -60,7 +64,7 @@ func TestSoak(t *testing.T) {
 	requests := 0
 	for began, i := time.Now(), 0; time.Since(began) < length; i++ {
 		requests += s.runLoadCycle(t, allFaults[i%len(allFaults)])
-		time.Sleep(2 * time.Second) // goroutines of idle tunnels end after a second or two
+		time.Sleep(2 * time.Second) // idle tunnels release goroutines within 2 s
 		h, err := s.measureUsage()
 		testutil.NoError(t, err)
 		samples = append(samples, h)
@@ -70,10 +74,10 @@ func TestSoak(t *testing.T) {
 	close(stop)
 	<-pushing
 	t.Logf("%d requests, %d pushes", requests, pushes)
-	samples = samples[len(samples)/3:] // in the beginning it learns what it keeps
+	samples = samples[len(samples)/3:] // skip the warm-up period
 	for _, metric := range []struct {
 		name      string
-		maxGrowth float64 // grow, in all
+		maxGrowth float64 // over all samples
 		value     func(resourceUsage) float64
 	}{
 		{"goroutines", 8, func(h resourceUsage) float64 { return float64(h.goroutines) }},
@@ -86,7 +90,9 @@ func TestSoak(t *testing.T) {
 	}
 }
 
-// busy has clients ask for everything while a pod is in trouble, and returns how many requests they made. Then they have gone.
+// runLoadCycle has eight clients send requests to all services while one pod
+// has the given fault. It returns the number of requests after the clients have
+// disconnected.
 func (s *testEnv) runLoadCycle(t *testing.T, fault string) int {
 	t.Helper()
 	when := onNextData
@@ -121,7 +127,7 @@ func (s *testEnv) runLoadCycle(t *testing.T, fault string) int {
 					if o := sendAndAwaitEcho(tunnel, "hello"); o.result != resultEchoed {
 						t.Errorf("a session gets %s", o.result)
 					}
-					_ = tunnel.Close() // it was heard
+					_ = tunnel.Close() // the echo has been checked
 				}
 			}
 		})
@@ -131,7 +137,9 @@ func (s *testEnv) runLoadCycle(t *testing.T, fault string) int {
 	return requests
 }
 
-// changed is the n-th push: each listener and cluster is new in something, and a service loses its pod or gets it back.
+// pushResources returns the resources of the nth push. The push resends every
+// listener and cluster with changed timeouts, and alternately removes and
+// restores the endpoint of one service.
 func (s *testEnv) pushResources(t *testing.T, n int) []*discoveryv3.Resource {
 	t.Helper()
 	without, with := s.endpointResources("pod")
@@ -139,7 +147,7 @@ func (s *testEnv) pushResources(t *testing.T, n int) []*discoveryv3.Resource {
 	if n%2 == 0 {
 		out[0] = without
 	}
-	was, is := `"2s"`, fmt.Sprintf(`"%d.5s"`, 2+n%3) // timeouts of connects, routes and authorization services
+	was, is := `"2s"`, fmt.Sprintf(`"%d.5s"`, 2+n%3) // connect, route and ext_authz timeouts
 	for _, o := range append(slices.Clone(s.resources.Clusters), s.resources.Listeners...) {
 		text, err := json.Marshal(o)
 		testutil.NoError(t, err)
@@ -151,8 +159,9 @@ func (s *testEnv) pushResources(t *testing.T, n int) []*discoveryv3.Resource {
 	return out
 }
 
-// growth is how much a value has risen from the first sample to the last, by the median of the slopes between any two: single values that are high
-// because something was under way do not count.
+// estimateGrowth estimates how much value has risen from the first sample to
+// the last. It uses the median slope over all pairs of samples, so that
+// isolated spikes from in-flight work have no effect.
 func estimateGrowth(samples []resourceUsage, value func(resourceUsage) float64) float64 {
 	var slopes []float64
 	for i := range samples {

@@ -1,6 +1,8 @@
 package faults
 
-// The types in testdata/mesh.json: an Any in JSON can be read only if its type is known. Package mesh has the usual ones.
+// These imports register the protobuf types used in testdata/mesh.json, because
+// an Any can be decoded from JSON only if its type is registered. Package
+// testmesh registers the common types.
 import (
 	_ "github.com/envoyproxy/go-control-plane/envoy/config/trace/v3"
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/grpc/v3"

@@ -43,7 +43,7 @@ var (
 func TestMain(m *testing.M) {
 	flag.Parse()
 	withEnvoy := *proxyName == "envoy"
-	if os.Geteuid() == 0 { // else the lab says that it needs root
+	if os.Geteuid() == 0 { // otherwise the lab reports that it needs root
 		if err := images.Download(context.Background(), withEnvoy); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
@@ -52,10 +52,11 @@ func TestMain(m *testing.M) {
 	os.Exit(lab.Main(m, images.Programs(withEnvoy)...))
 }
 
-// waypoint is the name that Istio's own run of the suite gives it.
+// waypointName is the name of the waypoint in Istio's run of the suite.
 const waypointName = "namespace"
 
-// TestConformance takes the steps of TestGatewayConformance in Istio's tests/integration/ambient, for the mesh profiles.
+// TestConformance runs the mesh profiles with the same steps as
+// TestGatewayConformance in Istio's tests/integration/ambient.
 func TestConformance(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
 	defer cancel()
@@ -102,7 +103,8 @@ func TestConformance(t *testing.T) {
 	for name, content := range map[string]any{*proxyName: result, *proxyName + "-tests": outcomes} {
 		text, err := yaml.Marshal(content)
 		if err == nil {
-			err = os.WriteFile(filepath.Join(*reportDir, name+".yaml"), text, 0o644) //nolint:gosec // for everybody
+			// The report is world-readable.
+			err = os.WriteFile(filepath.Join(*reportDir, name+".yaml"), text, 0o644)
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -110,8 +112,9 @@ func TestConformance(t *testing.T) {
 	}
 }
 
-// recorded returns the tests for the features that are supported, and what becomes of each: the suite's report leaves out those that need a feature of
-// another profile.
+// selectAndRecordTests returns the tests of the supported features, and a map
+// that records the outcome of each as it runs. The map is needed because the
+// suite's report omits tests that need a feature of another profile.
 func selectAndRecordTests() (tests []suite.ConformanceTest, outcomes map[string]string) {
 	outcomes = map[string]string{}
 	for _, test := range meshtests.MeshConformanceTests {
@@ -119,7 +122,7 @@ func selectAndRecordTests() (tests []suite.ConformanceTest, outcomes map[string]
 			*singleTest != "" && *singleTest != test.ShortName {
 			continue
 		}
-		outcomes[test.ShortName] = "fails" // until it has succeeded
+		outcomes[test.ShortName] = "fails" // overwritten on success
 		run := test.Test
 		test.Test = func(t *testing.T, s *suite.ConformanceTestSuite) {
 			t.Cleanup(func() {
@@ -134,9 +137,10 @@ func selectAndRecordTests() (tests []suite.ConformanceTest, outcomes map[string]
 	return tests, outcomes
 }
 
-// options are those of Istio's run, but for the profiles of gateways, which are not a waypoint's.
+// conformanceOptions returns the options of Istio's run of the suite, without
+// the gateway profiles, which do not apply to a waypoint.
 func conformanceOptions(t *testing.T, l *lab.Lab) suite.ConformanceOptions {
-	log.SetLogger(logr.Discard()) // the tests say what matters
+	log.SetLogger(logr.Discard()) // the tests log the relevant details
 	known := runtime.NewScheme()
 	for _, add := range []func(*runtime.Scheme) error{
 		scheme.AddToScheme, gatewayv1.Install, apiextensionsv1.AddToScheme,
@@ -162,7 +166,7 @@ func conformanceOptions(t *testing.T, l *lab.Lab) suite.ConformanceOptions {
 	return suite.ConformanceOptions{
 		ConfigurableOptions: suite.ConfigurableOptions{
 			RunTest:              *singleTest,
-			CleanupTestResources: true, // a test must not meet the routes of others
+			CleanupTestResources: true, // a test must not see another test's routes
 			SupportedFeatures:    supportedFeatures(),
 			ConformanceProfiles: []suite.ConformanceProfileName{
 				suite.MeshHTTPConformanceProfileName, suite.MeshGRPCConformanceProfileName,

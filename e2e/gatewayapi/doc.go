@@ -1,10 +1,20 @@
-// Package gatewayapi runs the official conformance suite of the Gateway API, its mesh profiles, through a waypoint in the lab: the way Istio runs it for
-// ambient mode, with the same features.
+// Package gatewayapi runs the mesh profiles of the official Gateway API
+// conformance suite through a waypoint in the lab. It uses the same steps and
+// features as Istio's run for ambient mode.
 //
-//	sudo make conformance      or, for one proxy, in this folder:      go test -tags lab -count=1 -v -proxy gowaypoint
+//	sudo make conformance
 //
-// The suite's pods run Istio's echo server and the suite's own; what they open goes through the waypoint as with a ztunnel. -proxy envoy has Istio's own
-// agent and a stock Envoy run the waypoint, see package stock. Each run writes the suite's report; package summary makes docs/reference/gateway-api-conformance.md of both.
+// To test only one proxy, run this command in the package directory:
 //
-// It is a module of its own for the suite's dependencies, in the versions of e2e.
+//	go test -tags lab -count=1 -v -proxy gowaypoint
+//
+// The suite's pods run Istio's echo server and the Gateway API's echo server.
+// Their connections are redirected through the waypoint, as they would be by
+// ztunnel. With -proxy envoy, the waypoint consists of Istio's agent and a
+// stock Envoy; see package stock. Each run writes the suite's report, and
+// package summary generates docs/reference/gateway-api-conformance.md from the
+// two reports.
+//
+// The package is a separate module because of the suite's dependencies. It uses
+// the same dependency versions as the e2e module.
 package gatewayapi

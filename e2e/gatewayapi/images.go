@@ -12,10 +12,12 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/lab/runner"
 )
 
-// image is a line of a manifest that names one of the suite's images.
+// suiteImagePattern matches a manifest line that names one of the suite's
+// images.
 var suiteImagePattern = regexp.MustCompile(`image: (registry\.k8s\.io/gateway-api/(echo-advanced|echo-basic):\S+)`)
 
-// pods returns what stands for the images that the suite's manifests name, in whatever version.
+// substituteImages returns the lab's substitute for each image that the suite's
+// manifests name, keyed by the full image reference.
 func substituteImages(ctx context.Context) (map[string]runner.Image, error) {
 	advanced, err := images.Echo(ctx)
 	if err != nil {

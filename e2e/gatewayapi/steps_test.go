@@ -19,13 +19,17 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/lab"
 )
 
-// supported are the features that Istio claims for ambient mode, but for those of gateways: all that there are, without routes of consumers.
+// supportedFeatures returns the features that Istio claims for ambient mode,
+// without gateway support. These are all features except SupportGateway and
+// consumer routes.
 func supportedFeatures() []features.FeatureName {
 	return features.SetsToNamesSet(features.AllFeatures).Delete(features.SupportGateway,
 		features.SupportMeshConsumerRoute).UnsortedList()
 }
 
-// backends are the pods of two more namespaces that the suite waits for, though only its manifests for gateways have them.
+// backendManifests returns the manifests of two backend namespaces and their
+// Deployments. The suite waits for these namespaces, although only its gateway
+// manifests define them.
 func backendManifests(t *testing.T) string {
 	text, err := fs.ReadFile(conformance.Manifests, "base/manifests.yaml")
 	if err != nil {
@@ -44,7 +48,9 @@ func backendManifests(t *testing.T) string {
 	return strings.Join(chosen, "\n---\n")
 }
 
-// install makes the waypoint of the suite's namespace as a user does, with a proxy of ours or others by the annotation, and waits until it is in use.
+// installWaypoint creates the waypoint of the suite's namespace with the
+// commands that a user would run, and waits until it is in use. An annotation
+// selects image as the proxy image.
 func installWaypoint(ctx context.Context, t *testing.T, l *lab.Lab, image string) {
 	for _, line := range []string{
 		"istioctl waypoint apply --namespace %[1]s --name %[2]s --for all",
@@ -64,7 +70,8 @@ func installWaypoint(ctx context.Context, t *testing.T, l *lab.Lab, image string
 	}
 }
 
-// passed makes sure that requests came through the waypoint: most tests would succeed without one.
+// checkTrafficUsedWaypoint verifies that the echo pods received traffic only
+// from the waypoint. Most tests would also pass without a waypoint.
 func checkTrafficUsedWaypoint(ctx context.Context, t *testing.T, l *lab.Lab) {
 	pods, err := l.WaitReady(ctx, suite.MeshNamespace, "app=echo", 2, time.Minute)
 	if err != nil {
@@ -83,7 +90,8 @@ func checkTrafficUsedWaypoint(ctx context.Context, t *testing.T, l *lab.Lab) {
 	}
 }
 
-// explain prints what the waypoint and istiod have to say.
+// logDiagnostics logs the output of istiod and of the pods in the suite's
+// namespace, including the waypoint.
 func logDiagnostics(ctx context.Context, t *testing.T, l *lab.Lab) {
 	t.Logf("istiod:\n%s", l.IstiodLog())
 	pods, err := l.Kube.CoreV1().Pods(suite.MeshNamespace).List(ctx, metav1.ListOptions{})
@@ -92,7 +100,7 @@ func logDiagnostics(ctx context.Context, t *testing.T, l *lab.Lab) {
 		return
 	}
 	for _, pod := range pods.Items {
-		if pod.Labels["app"] == "echo" { // the suite does not tell what its client says
+		if pod.Labels["app"] == "echo" { // the suite hides its client's output
 			out, err := l.Exec(ctx, pod.Namespace, pod.Name, "client", "http://echo/")
 			t.Logf("client http://echo/ in pod %s: %v\n%s", pod.Name, err, out)
 		}

@@ -11,7 +11,8 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 )
 
-// rbacFilter makes a filter with one rule that lets a port in.
+// rbacFilter returns an RBAC filter with a single policy, named key, that
+// allows port.
 func rbacFilter(t *testing.T, name, key string, port uint32) builder.Filter {
 	t.Helper()
 	packed, err := anypb.New(&httprbacv3.RBAC{Rules: &rbacv3.RBAC{Policies: map[string]*rbacv3.Policy{key: {
@@ -28,7 +29,8 @@ func rbacFilter(t *testing.T, name, key string, port uint32) builder.Filter {
 	return builder.Filter{Name: name, Config: raw}
 }
 
-// The comparison says nothing about equal chains, and something about everything in which chains can differ.
+// TestDiffChains verifies that diffChains reports nothing for equal chains and
+// detects every kind of difference.
 func TestDiffChains(t *testing.T) {
 	a, b := rbacFilter(t, "one", "key", 80), rbacFilter(t, "two", "key", 81)
 	for _, c := range []struct {

@@ -15,23 +15,24 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// Entry is an object of the corpus: an AuthorizationPolicy or a RequestAuthentication.
+// A CorpusEntry is one object of the corpus: an AuthorizationPolicy or a
+// RequestAuthentication.
 type CorpusEntry struct {
-	// File is the file's name without extension: the theme.
+	// Topic is the name of the entry's file without its extension.
 	Topic string
-	// Text is the object in YAML.
+	// YAML is the source of the object.
 	YAML string
 
 	Kind, Namespace, Name string
 	Annotations           map[string]string
-	// Spec is nil if Err says why it cannot be read.
+	// Spec is the parsed spec. It is nil if SpecErr is non-nil.
 	Spec    proto.Message
 	SpecErr error
 }
 
 func (e *CorpusEntry) String() string { return e.Namespace + "/" + e.Name }
 
-// Corpus reads all files of a folder, in the order of their names.
+// ReadCorpus reads the objects from all YAML files in dir, in file name order.
 func ReadCorpus(dir string) ([]*CorpusEntry, error) {
 	files, err := filepath.Glob(filepath.Join(dir, "*.yaml"))
 	if err != nil {
@@ -44,7 +45,7 @@ func ReadCorpus(dir string) ([]*CorpusEntry, error) {
 		if err != nil {
 			return nil, err
 		}
-		// What comes before the first separator is the file's comment.
+		// Everything before the first separator is the file's header comment.
 		_, documents, _ := strings.Cut(string(raw), "---\n")
 		for text := range strings.SplitSeq(documents, "\n---\n") {
 			e := &CorpusEntry{Topic: strings.TrimSuffix(filepath.Base(file), ".yaml"), YAML: text}
@@ -64,7 +65,8 @@ func ReadCorpus(dir string) ([]*CorpusEntry, error) {
 	return out, nil
 }
 
-// read reads the object as a user of package istio would. What is wrong inside its spec is kept in Err.
+// parse parses e.YAML as a user of package istio would. An error in the spec is
+// stored in e.SpecErr and not returned.
 func (e *CorpusEntry) parse() error {
 	var object struct {
 		APIVersion, Kind string

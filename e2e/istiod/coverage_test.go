@@ -10,8 +10,10 @@ import (
 	securityv1beta1 "istio.io/api/security/v1beta1"
 )
 
-// Every field of the two objects, and every value of their enums, is in an object of the corpus that istiod takes: a field
-// that is new in a later API fails here until the corpus has it.
+// TestCorpusCoversFields verifies that every field and enum value of
+// AuthorizationPolicy and RequestAuthentication occurs in a corpus object that
+// istiod accepts. A field added by a later API version fails this test until
+// the corpus uses it.
 func TestCorpusCoversFields(t *testing.T) {
 	set := map[string]bool{}
 	for _, e := range loadCorpus(t) {
@@ -37,10 +39,12 @@ func TestCorpusCoversFields(t *testing.T) {
 	}
 }
 
-// unset are fields that istiod's validation wants empty.
+// mustBeEmptyFields lists the fields that istiod's validation requires to be
+// empty.
 var mustBeEmptyFields = []string{"istio.type.v1beta1.PolicyTargetReference.namespace"}
 
-// declared lists the fields and enum values of a message and of those in it.
+// collectDeclaredFields adds the names of all fields and enum values of m and
+// its nested messages to into.
 func collectDeclaredFields(m protoreflect.MessageDescriptor, into map[string]bool) {
 	for i := range m.Fields().Len() {
 		f := m.Fields().Get(i)
@@ -60,7 +64,9 @@ func collectDeclaredFields(m protoreflect.MessageDescriptor, into map[string]boo
 	}
 }
 
-// visit adds the fields that are set, and the values of enums, set or not.
+// collectSetFields adds the names of the fields that are set in m and its
+// nested messages to into. It also adds the value of every enum field, even if
+// that is the default.
 func collectSetFields(m protoreflect.Message, into map[string]bool) {
 	fields := m.Descriptor().Fields()
 	for i := range fields.Len() {
@@ -85,7 +91,7 @@ func collectSetFields(m protoreflect.Message, into map[string]bool) {
 	})
 }
 
-// wildcards are the ways in which a value can be written.
+// wildcardKinds lists the ways in which a value can use wildcards.
 var wildcardKinds = []string{"exact", "prefix", "suffix", "any", "inside"}
 
 func wildcardKind(v string) string {
@@ -102,7 +108,8 @@ func wildcardKind(v string) string {
 	return "exact"
 }
 
-// Fields and conditions of which istiod does not take each way of writing.
+// restrictedWildcardKinds maps the fields and condition keys that do not
+// support every kind of wildcard to the kinds that istiod accepts for them.
 var restrictedWildcardKinds = map[string][]string{
 	"ports": {"exact"}, "ip_blocks": {"exact"}, "remote_ip_blocks": {"exact"}, "service_accounts": {"exact"},
 	"trust_domains": {"exact", "prefix", "suffix", "any"}, "source.trustDomain": {"exact", "prefix", "suffix", "any"},
@@ -110,7 +117,8 @@ var restrictedWildcardKinds = map[string][]string{
 	"source.serviceAccount": {"exact"},
 }
 
-// keys are the attributes of conditions; those in brackets stand for all names.
+// conditionKeys lists the attributes that conditions can match. A key that
+// takes a name in brackets represents all such names.
 var conditionKeys = []string{
 	"request.headers", "source.ip", "remote.ip", "source.namespace", "source.serviceAccount", "source.trustDomain",
 	"source.principal",
@@ -118,7 +126,9 @@ var conditionKeys = []string{
 	"destination.ip", "destination.port", "connection.sni", "experimental.envoy.filters",
 }
 
-// Every field and every attribute has each of its wildcards, as a value and as a notValue, one value alone and several.
+// TestCorpusCoversWildcards verifies that the corpus uses every field and
+// condition key with each kind of wildcard that it supports and with multiple
+// values, in both the positive and the negated form.
 func TestCorpusCoversWildcards(t *testing.T) {
 	seen := map[string]bool{}
 	values := func(name string, list []string) {

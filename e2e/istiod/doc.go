@@ -1,17 +1,24 @@
-// Package istiod compares what authz/istio makes of policies with what istiod makes of them, for each line of Istio that
-// authz/istio knows.
+// Package istiod compares the filters that authz/istio generates from policies
+// with those that istiod generates, for each Istio release that authz/istio
+// supports.
 //
-// Package builder asks istiod's code. The line of e2e's go.mod is asked in this process; an older line cannot be linked
-// beside it, and does not change any more: testdata/answers has what it said. `make record` asks again, with builder/cmd built with the requirements in
-// istio-<line>.mod: the source is the same. That is due when the corpus or a line's commit has changed, and the tests say so.
+// Package builder calls istiod's code. The release in e2e's go.mod runs in this
+// process. Older releases cannot be linked into the same binary and no longer
+// change, so their responses are recorded in testdata/answers. Run "make
+// record" to record them again; it builds the same builder/cmd source with the
+// requirements in istio-<release>.mod. A new recording is needed when the
+// corpus or a release's commit changes, and the tests report that.
 //
-// testdata/corpus holds the policies, in files by theme. Each of them is compared alone, in several meshes and for both
-// kinds of chain, and then thousands of times together with others.
+// testdata/corpus holds the policies, in one file per topic. Each policy is
+// compared by itself, in several meshes and for both HTTP and TCP chains.
+// Thousands of combinations of policies are then compared too.
 //
-// To move a line to another commit of Istio, or to add one:
+// To move a release to another Istio commit, or to add a release, run only
+// these commands in e2e:
 //
 //	go get -modfile=istiod/istio-1.27.mod istio.io/istio@COMMIT
 //	go list -modfile=istiod/istio-1.27.mod -mod=mod -tags istio127 -deps ./istiod/builder/cmd
 //
-// in e2e, and nothing else: go mod tidy would see the rest of e2e. GONOSUMDB=istio.io/* may be needed then, not later.
+// Do not run go mod tidy, which would also consider the rest of e2e. The
+// commands may need GONOSUMDB=istio.io/*, but later builds do not.
 package istiod

@@ -12,13 +12,14 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the generated part of the corpus and the expected refusals")
 
-// A form is a way to write values of a field; its name becomes part of the policy's.
+// A valueForm is one way to write the values of a field. Its name becomes part
+// of the generated policy's name.
 type valueForm struct {
 	name   string
 	values []string
 }
 
-// one makes a form of one value each.
+// singleValueForms returns one form for each name and value in pairs.
 func singleValueForms(pairs ...string) []valueForm {
 	var out []valueForm
 	for i := 0; i < len(pairs); i += 2 {
@@ -27,7 +28,8 @@ func singleValueForms(pairs ...string) []valueForm {
 	return out
 }
 
-// The forms of what istiod treats as a string with wildcards at its ends.
+// stringForms returns the forms for a field that istiod treats as a string with
+// an optional wildcard at either end.
 func stringForms(word, other string) []valueForm {
 	mid := len(word) / 2
 	return append(singleValueForms(
@@ -218,7 +220,8 @@ var pathForms = slices.Concat(stringForms("/reviews/1", "/ratings/22"), singleVa
 	{"templates-and-others", []string{"/reviews/{*}", "/ratings/*", "*.html", "/exact"}},
 })
 
-// fields of from.source and to.operation, in files of their own.
+// ruleFields lists the fields of from.source and to.operation. Each has a
+// separate corpus file.
 var ruleFields = []struct {
 	file, about, side, field string
 	forms                    []valueForm
@@ -250,7 +253,8 @@ var ruleFields = []struct {
 	{"operation-paths", "To which path, with wildcards at the ends or with templates.", "to", "paths", pathForms},
 }
 
-// conditions of when. Keys in one file share their forms.
+// ruleConditions lists the condition keys of "when". Keys in the same corpus
+// file use the same forms.
 var ruleConditions = []struct {
 	file, about string
 	keys        []string
@@ -310,18 +314,22 @@ var ruleConditions = []struct {
 
 const reviewsTargetRefs = `targetRefs: [{group: "", kind: Service, name: reviews}]`
 
-// The actions and API versions take turns.
+// actions lists the actions that the generated policies cycle through. The API
+// versions alternate too.
 var actions = []string{"ALLOW", "DENY", "AUDIT"}
 
 func (f valueForm) toYAML() string {
 	var quoted []string
 	for _, v := range f.values {
-		quoted = append(quoted, fmt.Sprintf("%q", v)) // YAML's double-quoted strings read JSON's escapes and Go's of printable text
+		// YAML's double-quoted strings support JSON's escapes and those that Go
+		// uses for printable characters.
+		quoted = append(quoted, fmt.Sprintf("%q", v))
 	}
 	return "[" + strings.Join(quoted, ", ") + "]"
 }
 
-// signs are the ways in which a field says yes and no.
+// negationVariants lists the formats for using a field in its positive form,
+// its negated form, or both.
 var negationVariants = []struct{ name, format string }{
 	{"", "%[1]s: %[3]s"},
 	{"-not", "%[2]s: %[3]s"},
@@ -350,7 +358,7 @@ func generateCorpus() map[string]string {
 		inner := map[string]string{"from": "source", "to": "operation"}[f.side]
 		for i, form := range f.forms {
 			for s, sign := range negationVariants {
-				if s == 2 && i%4 != 0 { // both at once does not depend on the form
+				if s == 2 && i%4 != 0 { // "-both" does not depend on the form
 					continue
 				}
 				add(b, f.file+"-"+form.name+sign.name, fmt.Sprintf("{%s: [{%s: {%s}}]}", f.side, inner,
@@ -381,7 +389,9 @@ func generateCorpus() map[string]string {
 	return out
 }
 
-// What is generated is committed: people read it, and other tests take it as it is.
+// TestGenerated verifies that the generated corpus files are up to date. They
+// are committed, so that people can read them and other tests can use them
+// directly.
 func TestGenerated(t *testing.T) {
 	for name, want := range generateCorpus() {
 		file := filepath.Join("testdata", "corpus", name)

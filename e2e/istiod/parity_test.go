@@ -10,13 +10,16 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/istiod/builder"
 )
 
-// What istiod and we make of the corpus, on each line:
+// TestParity compares the output of istiod and authz/istio for the corpus, on
+// each Istio release. It covers:
 //
-//   - each object alone, in meshes of other trust domains and providers, and where attachment matters in other places;
-//   - what istiod's webhook refuses: an error of ours, too, and otherwise what istiod makes of it without its webhook;
-//   - some thousand handfuls of objects together.
+//   - each object by itself, in meshes with different trust domains and
+//     providers, and on different chains if attachment matters;
+//   - the objects that istiod's webhook rejects, which authz/istio must reject
+//     too, and the output for them if the webhook is absent;
+//   - a few thousand random combinations of objects.
 //
-// Where one side takes an object and the other does not, that is listed in testdata/differences.
+// Objects that only one side accepts are listed in testdata/differences.
 func TestParity(t *testing.T) {
 	entries := loadCorpus(t)
 	for _, release := range Releases {
@@ -38,7 +41,9 @@ func TestParity(t *testing.T) {
 
 var recordFlag = flag.Bool("record", false, "ask the older lines of Istio anew")
 
-// answers asks the line that is linked here, and looks up what the others have said.
+// istiodResponses returns the responses of release to requests. It runs the
+// release that is linked into this binary, and uses the recordings of the
+// others unless -record is set.
 func istiodResponses(t *testing.T, release Release, requests ...*builder.Request) []*builder.Response {
 	t.Helper()
 	if release.modfile == "" || *recordFlag {
@@ -66,7 +71,9 @@ func istiodResponses(t *testing.T, release Release, requests ...*builder.Request
 	return out
 }
 
-// alone asks about every object on its own: in each mesh, if that matters to it, and in each place, if attachment does.
+// singleObjectCases returns test cases with one object each. An object is
+// tested in every mesh if mesh settings affect it, and on every chain if
+// attachment does.
 func singleObjectCases(t testing.TB, entries []*CorpusEntry) []TestCase {
 	t.Helper()
 	all := testMeshes(t)
@@ -90,10 +97,11 @@ func singleObjectCases(t testing.TB, entries []*CorpusEntry) []TestCase {
 	return out
 }
 
-// isInvalid tells whether an object is one that no istiod takes.
+// isInvalid reports whether e is an object that every Istio release rejects.
 func isInvalid(e *CorpusEntry) bool { return strings.HasSuffix(e.Topic, "invalid") }
 
-// notValid asks about the objects that at least one line refuses.
+// invalidObjectCases returns test cases for the objects that at least one
+// release rejects.
 func invalidObjectCases(t testing.TB, entries []*CorpusEntry) []TestCase {
 	m := testMeshes(t)[0]
 	var out []TestCase
@@ -105,7 +113,8 @@ func invalidObjectCases(t testing.TB, entries []*CorpusEntry) []TestCase {
 	return out
 }
 
-// together asks about n random handfuls of the objects that we take for this line.
+// combinedCases returns n test cases, each with a few random objects that
+// authz/istio accepts for release.
 func combinedCases(t testing.TB, entries []*CorpusEntry, release Release, n int) []TestCase {
 	all := testMeshes(t)
 	random := rand.New(rand.NewPCG(1, uint64(release.Version)))
@@ -136,7 +145,9 @@ func combinedCases(t testing.TB, entries []*CorpusEntry, release Release, n int)
 		chosen := map[int]bool{}
 		for count := 2 + random.IntN(5); len(chosen) < count; {
 			from := policies
-			switch random.IntN(8) { // the corpus has few with CUSTOM and few about tokens, and several of them have to meet
+			// The corpus has few CUSTOM policies and RequestAuthentications.
+			// Favor them, so that several occur in one case.
+			switch random.IntN(8) {
 			case 0, 1:
 				from = custom
 			case 2:
@@ -159,7 +170,8 @@ func combinedCases(t testing.TB, entries []*CorpusEntry, release Release, n int)
 	return out
 }
 
-// refusals looks at what the line's istiod does not take.
+// checkRejections verifies that istiod rejects exactly the expected objects. It
+// adds those that authz/istio nevertheless accepts to listed.
 func checkRejections(t *testing.T, release Release, q *caseBatch, response *builder.Response, listed *acceptanceDiffs) {
 	t.Helper()
 	accepted := 0
@@ -187,7 +199,9 @@ func checkRejections(t *testing.T, release Release, q *caseBatch, response *buil
 	}
 }
 
-// newer are signs of what older lines do not take: fields and conditions, a target, a token without an issuer.
+// newFeatureMarkers lists substrings that identify objects that older releases
+// reject: newer fields and conditions, a GatewayClass target, or a JWT rule
+// without an issuer.
 var newFeatureMarkers = []string{
 	"erviceAccount", "rustDomain", "spaceDelimitedClaims", "presence: ", "kind: GatewayClass", "jwtRules: [{jwksUri:",
 }
@@ -196,8 +210,9 @@ func usesNewFeature(e *CorpusEntry) bool {
 	return slices.ContainsFunc(newFeatureMarkers, func(sign string) bool { return strings.Contains(e.YAML, sign) })
 }
 
-// compare looks at the questions about objects that istiod takes. Where we answer with an error, that has to be listed, if
-// there is a list.
+// compareChains compares the filters for the test cases whose objects istiod
+// accepts. If authz/istio returns an error for such a case, the error is added
+// to listed, or fails the test if listed is nil.
 func compareChains(t *testing.T, release Release, q *caseBatch, response *builder.Response, listed *acceptanceDiffs) {
 	t.Helper()
 	compared, filters, found := 0, 0, 0

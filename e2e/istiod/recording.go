@@ -14,22 +14,25 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/istiod/builder"
 )
 
-// Recording is what an older line of Istio answered. Its code does not change any more: it is asked when the questions change, and not in each test.
+// A Recording holds the responses of an older Istio release. The code of such a
+// release no longer changes, so it needs to run only when the test cases
+// change.
 type Recording struct {
-	// Istio is the version of istio.io/istio that was asked.
+	// Istio is the version of istio.io/istio that produced the responses.
 	Istio     string
 	Requests  []*builder.Request
 	Responses []*builder.Response
 }
 
-// errStale wraps all reasons to ask again.
+// errStaleRecording is wrapped by every error that requires a new recording.
 var errStaleRecording = errors.New("`make record` asks again")
 
 func (l Release) recordingPath() string {
 	return filepath.Join("testdata", "answers", l.Name+".json.gz")
 }
 
-// pin is the version of Istio that the line's requirements name.
+// istioRequireRegexp matches the required version of istio.io/istio in a go.mod
+// file.
 var istioRequireRegexp = regexp.MustCompile(`(?m)^\s*istio\.io/istio (\S+)$`)
 
 func (l Release) pinnedVersion() (string, error) {
@@ -44,7 +47,9 @@ func (l Release) pinnedVersion() (string, error) {
 	return string(found[1]), nil
 }
 
-// Recorded reads what the line answered.
+// LoadRecording reads the recorded responses of the release. It returns an
+// error if the recording is missing or is from a different Istio version than
+// the release's modfile requires.
 func (l Release) LoadRecording() (*Recording, error) {
 	file, err := os.Open(l.recordingPath())
 	if err != nil {
@@ -67,7 +72,8 @@ func (l Release) LoadRecording() (*Recording, error) {
 	return r, err
 }
 
-// Record writes what the line has answered.
+// SaveRecording writes requests and their responses to the release's recording
+// file.
 func (l Release) SaveRecording(requests []*builder.Request, responses []*builder.Response) error {
 	version, err := l.pinnedVersion()
 	if err != nil {
@@ -85,7 +91,8 @@ func (l Release) SaveRecording(requests []*builder.Request, responses []*builder
 	return os.WriteFile(l.recordingPath(), out.Bytes(), 0o600)
 }
 
-// Answer returns the response to a request of this run.
+// ResponseFor returns the recorded response to request, or an error if that
+// request was not recorded.
 func (r *Recording) ResponseFor(request *builder.Request) (*builder.Response, error) {
 	for i, recorded := range r.Requests {
 		if reflect.DeepEqual(recorded, request) {

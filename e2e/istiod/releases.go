@@ -13,25 +13,29 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/istiod/builder"
 )
 
-// Line is a line of Istio.
+// A Release is an Istio release branch whose istiod is compared with
+// authz/istio.
 type Release struct {
 	Name string
-	// Version selects it in authz/istio.
+	// Version selects the release's behavior in authz/istio.
 	Version istio.Version
-	// modfile holds its requirements and tag is its build constraint; both are empty for the line that is linked here.
+	// modfile is the file with the release's module requirements, and buildTag
+	// is its build constraint. Both are empty for the release that is linked
+	// into this binary.
 	modfile, buildTag string
 }
 
-// Lines are those that are compared.
+// Releases lists the Istio releases that are compared.
 var Releases = []Release{
-	// The main branch of November 2026 calls itself 1.32.
+	// As of November 2026, the main branch reports version 1.32.
 	{Name: "master", Version: istio.V132},
 	{Name: "1.27", Version: istio.V127, modfile: "istio-1.27.mod", buildTag: "istio127"},
 	{Name: "1.24", Version: istio.V124, modfile: "istio-1.24.mod", buildTag: "istio124"},
 }
 
-// Ask has the line's istiod answer requests, in one go. An older line is built for that, which takes minutes: tests have what it answered from
-// [Line.Recorded].
+// Run evaluates requests in one batch with the release's istiod code. For an
+// older release, it must first build a binary, which takes minutes, so tests
+// normally use [Release.LoadRecording] instead.
 func (l Release) Run(ctx context.Context, requests ...*builder.Request) ([]*builder.Response, error) {
 	if l.modfile == "" {
 		return builder.BuildAll(requests)
@@ -43,8 +47,9 @@ func (l Release) Run(ctx context.Context, requests ...*builder.Request) ([]*buil
 	defer func() { _ = os.RemoveAll(dir) }()
 	program := filepath.Join(dir, "istiod")
 	build := exec.CommandContext(ctx, "go", "build", "-mod=readonly", "-modfile="+l.modfile, "-tags="+l.buildTag, "-o",
-		program, "./builder/cmd") //nolint:gosec // fixed arguments
-	// The pins alone decide what is built. The proxy of the tests knows nothing of modules.
+		program, "./builder/cmd") // fixed arguments
+	// Disable workspaces, so that only the pinned requirements determine the
+	// build. Clear the tests' HTTP proxy, which does not serve modules.
 	build.Env = append(os.Environ(), "GOWORK=off", "HTTP_PROXY=")
 	if out, err := build.CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("istiod %s: %w\n%s", l.Name, err, out)
@@ -53,7 +58,7 @@ func (l Release) Run(ctx context.Context, requests ...*builder.Request) ([]*buil
 	if err != nil {
 		return nil, err
 	}
-	run := exec.CommandContext(ctx, program) //nolint:gosec // built above
+	run := exec.CommandContext(ctx, program) // built above
 	run.Stdin = bytes.NewReader(in)
 	var out, log bytes.Buffer
 	run.Stdout, run.Stderr = &out, &log

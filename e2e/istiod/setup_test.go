@@ -13,7 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/istiod/builder"
 )
 
-// meshes in which the corpus is looked at; the first is Istio's default.
+// testMeshes returns the meshes in which the corpus is translated. The first
+// has Istio's default settings.
 func testMeshes(t testing.TB) []*Mesh {
 	t.Helper()
 	raw, err := os.ReadFile("testdata/mesh.yaml")
@@ -40,14 +41,16 @@ func testMeshes(t testing.TB) []*Mesh {
 	return out
 }
 
-// service makes a Service of the cluster.
+// newService returns a Kubernetes Service with the standard cluster-local host
+// name.
 func newService(namespace, name string) *builder.Service {
 	return &builder.Service{Namespace: namespace, Name: name, Hostname: name + "." + namespace + ".svc.cluster.local"}
 }
 
 var defaultWaypoint = builder.Gateway{Namespace: "default", Name: "waypoint"}
 
-// places are chains of waypoints; most of the corpus is attached to the first.
+// waypointChains lists the waypoint filter chains under test. Most of the
+// corpus is attached to the first.
 var waypointChains = []*WaypointChain{
 	{"Service default/reviews", defaultWaypoint, newService("default", "reviews")},
 	{"Service default/ratings", defaultWaypoint, newService("default", "ratings")},
@@ -68,8 +71,10 @@ var waypointChains = []*WaypointChain{
 	},
 }
 
-// keyServer answers for http://keys.test:8080, from which the corpus has keys for tokens. It is the proxy that istiod and we ask it through: what was recorded has
-// the same name in it as every run.
+// startJWKSProxy starts an HTTP proxy that serves http://keys.test:8080, where
+// the corpus's JWT rules find their keys. Both istiod and authz/istio fetch
+// through this proxy, so that the URLs in the recordings are the same in every
+// run.
 func startJWKSProxy() *httptest.Server {
 	return httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Host != "keys.test:8080" {
@@ -91,7 +96,8 @@ func startJWKSProxy() *httptest.Server {
 
 func TestMain(m *testing.M) {
 	server := startJWKSProxy()
-	if err := os.Setenv("HTTP_PROXY", server.URL); err != nil { // before the first request: net/http reads it once
+	// net/http reads it once, on first use.
+	if err := os.Setenv("HTTP_PROXY", server.URL); err != nil {
 		panic(err)
 	}
 	code := m.Run()
@@ -108,7 +114,8 @@ func loadCorpus(t testing.TB) []*CorpusEntry {
 	return entries
 }
 
-// differences are objects that one side takes and the other does not, with the reason, by title.
+// acceptanceDiffs collects the objects that only one of istiod and authz/istio
+// accepts, with the reason, grouped under titles.
 type acceptanceDiffs struct {
 	file  string
 	found map[string]map[string]string
@@ -131,7 +138,8 @@ func (d *acceptanceDiffs) add(title, object, reason string) {
 	d.found[title][object] = reason
 }
 
-// check compares with the file, and writes it with -update.
+// checkGolden compares the collected differences with the golden file. With
+// -update, it rewrites the file first.
 func (d *acceptanceDiffs) checkGolden(t *testing.T) {
 	t.Helper()
 	var b strings.Builder

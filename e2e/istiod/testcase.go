@@ -16,18 +16,20 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// Mesh is a mesh in which policies are looked at.
+// A Mesh holds the mesh-wide settings under which policies are translated.
 type Mesh struct {
 	Name string
-	// RootNamespace, TrustDomain and Aliases are Istio's defaults where they are empty.
+	// RootNamespace, TrustDomain and TrustDomainAliases have Istio's default
+	// values if they are empty.
 	RootNamespace, TrustDomain string
 	TrustDomainAliases         []string
 
-	configYAML string // as istiod reads it
+	configYAML string // MeshConfig as istiod reads it
 	providers  []*meshv1alpha1.MeshConfig_ExtensionProvider
 }
 
-// newMesh completes a mesh with extension providers in YAML; "" for none.
+// newMesh returns a copy of m with its MeshConfig filled in. providers holds
+// the extension providers as YAML, and may be empty.
 func newMesh(m Mesh, providers string) (*Mesh, error) {
 	fields := map[string]any{}
 	if m.RootNamespace != "" {
@@ -55,25 +57,27 @@ func newMesh(m Mesh, providers string) (*Mesh, error) {
 	return &m, nil
 }
 
-// Place is a chain of a waypoint.
+// A WaypointChain identifies a filter chain of a waypoint.
 type WaypointChain struct {
 	Name    string
 	Gateway builder.Gateway
-	// Service is nil for a chain of workload traffic.
+	// Service is nil for the chain that handles workload traffic.
 	Service *builder.Service
 }
 
-// Question is what is asked of both sides.
+// A TestCase is one input that both istiod and authz/istio translate.
 type TestCase struct {
-	// Entries are indexes of the corpus, oldest first.
+	// Entries holds the corpus indexes of the objects in the cluster, oldest
+	// first.
 	Entries []int
 	Mesh    *Mesh
 	Chain   *WaypointChain
-	// MultipleProviders is the feature flag.
+	// MultipleProviders is the feature flag
+	// PILOT_ENABLE_MULTIPLE_CUSTOM_AUTHZ_PROVIDERS.
 	MultipleProviders bool
 }
 
-// questionnaire is a request to istiod with the questions that it is made of.
+// A caseBatch is a list of test cases that are sent to istiod in one request.
 type caseBatch struct {
 	corpus      []*CorpusEntry
 	cases       []TestCase
@@ -94,7 +98,8 @@ func (q *caseBatch) istiodRequest() *builder.Request {
 	return out
 }
 
-// target is the question's place in terms of package istio.
+// istioTarget returns the case's chain and mesh settings as an istio.Target for
+// version v.
 func (q *TestCase) istioTarget(v istio.Version) istio.Target {
 	t := istio.Target{
 		Version: v, RootNamespace: q.Mesh.RootNamespace,
@@ -121,9 +126,10 @@ func (q *TestCase) istioTarget(v istio.Version) istio.Target {
 	return t
 }
 
-// fetch gets a key set as istiod does: what is not 200 is an error.
+// fetchJWKS fetches the key set at uri. Like istiod, it treats any status other
+// than 200 as an error.
 func fetchJWKS(uri string) (string, error) {
-	response, err := http.Get(uri) //nolint:gosec,noctx // an address of the test's own
+	response, err := http.Get(uri) // served by the test itself
 	if err != nil {
 		return "", err
 	}
@@ -135,7 +141,8 @@ func fetchJWKS(uri string) (string, error) {
 	return string(body), err
 }
 
-// ours answers a question with package istio.
+// buildWithAuthz returns the filters that package istio generates for the test
+// case c and version v.
 func (q *caseBatch) buildWithAuthz(c *TestCase, v istio.Version) (builder.Chain, error) {
 	var policies []istio.Policy
 	var tokens []istio.RequestAuthentication
@@ -181,12 +188,12 @@ func (q *caseBatch) buildWithAuthz(c *TestCase, v istio.Version) (builder.Chain,
 func marshalFilter(name string, config *anypb.Any) builder.Filter {
 	raw, err := proto.Marshal(config)
 	if err != nil {
-		panic(err) // package istio has marshalled what is in it a moment ago
+		panic(err) // package istio just marshaled the value
 	}
 	return builder.Filter{Name: name, Config: raw}
 }
 
-// names lists what a question is about.
+// objectNames returns the names of the objects in the test case c.
 func (q *caseBatch) objectNames(c *TestCase) []string {
 	var out []string
 	for _, i := range c.Entries {
@@ -195,7 +202,8 @@ func (q *caseBatch) objectNames(c *TestCase) []string {
 	return out
 }
 
-// describe says what is asked.
+// describe returns the settings and the objects of the test case c, for failure
+// messages.
 func (q *caseBatch) describe(c *TestCase) string {
 	var texts []string
 	for _, i := range c.Entries {

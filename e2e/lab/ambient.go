@@ -25,43 +25,52 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/lab/ztun"
 )
 
-// Labels and annotations of ambient mode.
+// These constants are the labels, annotations and defaults of ambient mode.
 const (
-	dataplaneModeLabel    = "istio.io/dataplane-mode"              // label of namespaces and pods: ambient, none
-	redirectionAnnotation = "ambient.istio.io/redirection"         // annotation that Istio's CNI puts on pods it has taken in
-	networkLabel          = "topology.istio.io/network"            // of pods: from another network only gateways lead there
-	serviceLabel          = discoveryv1.LabelServiceName           // of EndpointSlices
-	trustDomain           = "cluster.local"                        // Istio's default
-	tokenAudience         = "istio-ca"                             // of tokens that istiod takes
-	certificateTTL        = 24 * time.Hour                         // validity that ztunnel asks for
-	annotationPatchFormat = `{"metadata":{"annotations":{%q:%q}}}` // a merge patch
+	// On namespaces and pods: ambient or none.
+	dataplaneModeLabel = "istio.io/dataplane-mode"
+	// Set by Istio's CNI on enrolled pods.
+	redirectionAnnotation = "ambient.istio.io/redirection"
+	// networkLabel names a pod's network. Other networks can reach the pod only
+	// through a gateway.
+	networkLabel = "topology.istio.io/network"
+	serviceLabel = discoveryv1.LabelServiceName // on EndpointSlices
+	trustDomain  = "cluster.local"              // Istio's default
+	// The audience that istiod accepts.
+	tokenAudience = "istio-ca"
+	// The lifetime that ztunnel requests.
+	certificateTTL        = 24 * time.Hour
+	annotationPatchFormat = `{"metadata":{"annotations":{%q:%q}}}` // a JSON merge patch
 )
 
-// ztunnels are those of ambient pods, by pod address: each tells the identities
-// that have opened tunnels to it.
+// A ztunnelRegistry tracks the ztunnels of ambient pods by pod IP. Each entry
+// is a function that returns the identities that have opened tunnels to the
+// pod.
 type ztunnelRegistry struct {
 	mu    sync.Mutex
 	peers map[string]func() ([]string, error)
 }
 
-// Tunnels is a pod's way into the mesh.
+// A MeshClient opens connections into the mesh on behalf of a pod.
 type MeshClient interface {
-	// Connect opens a connection to an IP:port as an application in the pod would.
+	// Connect opens a connection to authority, an IP:port, as an application in
+	// the pod would.
 	Connect(ctx context.Context, authority string) (net.Conn, error)
-	// HTTP returns a client whose every request goes to authority, whatever host its URL names. With keep, a connection carries many requests;
-	// without, each has its own.
+	// HTTP returns a client that sends every request to authority, regardless
+	// of the host in its URL. If keep is true, connections are reused;
+	// otherwise each request opens a new connection.
 	HTTP(authority string, keep bool) *http.Client
 	Close()
 }
 
-// SPIFFE returns the identity of a service account.
+// SPIFFE returns the SPIFFE ID of a service account.
 func SPIFFE(namespace, serviceAccount string) string {
 	return fmt.Sprintf("spiffe://%s/ns/%s/sa/%s", trustDomain, namespace, serviceAccount)
 }
 
-// attach does for a new pod what CNI and ztunnel do on a node in ambient mode:
-// if pod and namespace are in the mesh, it gets an HBONE server, and the
-// annotation that tells istiod about it.
+// enrollPod does for a new pod what Istio's CNI and ztunnel do in ambient mode.
+// If the pod or its namespace is labeled as ambient, enrollPod starts an HBONE
+// server for the pod and adds the annotation that announces it to istiod.
 func (l *Lab) enrollPod(ctx context.Context, pod *corev1.Pod, sandbox *runner.Sandbox) (detach func(), err error) {
 	namespace, err := l.Kube.CoreV1().Namespaces().Get(ctx, pod.Namespace, metav1.GetOptions{})
 	if err != nil {
@@ -138,15 +147,16 @@ func (z *ztunnelRegistry) remove(ip string) {
 	delete(z.peers, ip)
 }
 
-// serve tells whether the pod at ip is in the mesh.
+// has reports whether the pod at ip has a ztunnel, which means that it is in
+// the mesh.
 func (z *ztunnelRegistry) has(ip string) bool {
 	z.mu.Lock()
 	defer z.mu.Unlock()
 	return z.peers[ip] != nil
 }
 
-// Peers returns the identities that have opened tunnels to the pod at ip, each
-// once.
+// Peers returns the distinct identities that have opened tunnels to the pod at
+// ip.
 func (l *Lab) Peers(ip string) ([]string, error) {
 	l.ztunnels.mu.Lock()
 	peers := l.ztunnels.peers[ip]
@@ -159,7 +169,7 @@ func (l *Lab) Peers(ip string) ([]string, error) {
 	return slices.Compact(ids), err
 }
 
-// Identity gets a certificate for a service account from istiod.
+// FetchIdentity requests a certificate for a service account from istiod.
 func (l *Lab) FetchIdentity(ctx context.Context, namespace, serviceAccount string) (*ztun.Identity, error) {
 	root, err := l.waitForRootCert(ctx, namespace)
 	if err != nil {
@@ -176,7 +186,8 @@ func (l *Lab) FetchIdentity(ctx context.Context, namespace, serviceAccount strin
 	return ca.Fetch(ctx, SPIFFE(namespace, serviceAccount), token, certificateTTL)
 }
 
-// token returns one of a service account that istiod takes.
+// createToken returns a service account token with the audience that istiod
+// accepts.
 func (l *Lab) createToken(ctx context.Context, namespace, serviceAccount string) (string, error) {
 	token, err := l.Kube.CoreV1().ServiceAccounts(namespace).CreateToken(ctx, serviceAccount,
 		&authnv1.TokenRequest{Spec: authnv1.TokenRequestSpec{Audiences: []string{tokenAudience}}},
@@ -187,14 +198,17 @@ func (l *Lab) createToken(ctx context.Context, namespace, serviceAccount string)
 	return token.Status.Token, nil
 }
 
-// Via returns the way from a running pod, under that pod's identity, through
-// the ready pods of a service (a waypoint's).
+// ClientViaWaypoint returns a client that connects from a running pod, with
+// that pod's identity, through the first ready pod of the named waypoint
+// Service.
 func (l *Lab) ClientViaWaypoint(ctx context.Context, namespace, pod, waypoint string) (MeshClient, error) {
 	return l.newMeshClient(ctx, namespace, pod, SPIFFE(namespace, waypoint),
 		l.firstEndpointResolver(namespace, waypoint))
 }
 
-// Led returns the way that istiod has ztunnels take from a running pod at each moment, under that pod's identity: through a waypoint, or past it.
+// RoutedClient returns a client that connects from a running pod with that
+// pod's identity. Like ztunnel, it routes each connection according to istiod's
+// current configuration, either through a waypoint or directly.
 func (l *Lab) RoutedClient(ctx context.Context, namespace, name string) (MeshClient, error) {
 	sandbox, err := l.Runner.Sandbox(namespace, name)
 	if err != nil {
@@ -215,7 +229,8 @@ func (l *Lab) RoutedClient(ctx context.Context, namespace, name string) (MeshCli
 		nil
 }
 
-// led is a pod whose connections go where istiod says.
+// A routedClient is a [MeshClient] that routes connections according to
+// istiod's configuration.
 type routedClient struct{ *ztun.Outbound }
 
 func (l routedClient) Connect(ctx context.Context, authority string) (net.Conn, error) {
@@ -230,7 +245,8 @@ func (l routedClient) HTTP(authority string, keep bool) *http.Client {
 	return ztun.NewHTTPClient(l.Connect, authority, keep)
 }
 
-// Direct returns the way from a running pod to the pod at ip, without a waypoint.
+// DirectClient returns a client that connects from a running pod directly to
+// the pod at ip, bypassing any waypoint.
 func (l *Lab) DirectClient(ctx context.Context, namespace, pod, ip string) (MeshClient, error) {
 	return l.newMeshClient(ctx, namespace, pod, "", func(context.Context) (string, error) { return ip, nil })
 }
@@ -243,7 +259,7 @@ func (l *Lab) newMeshClient(
 		return nil, err
 	}
 	if os.Getenv(ztunnel.BinaryEnvVar) != "" {
-		return capturedClient{sandbox}, nil // who is next is for ztunnel to say
+		return capturedClient{sandbox}, nil // the real ztunnel chooses the next hop
 	}
 	pod, err := l.Kube.CoreV1().Pods(namespace).Get(ctx, name, metav1.GetOptions{})
 	if err != nil {
@@ -252,9 +268,10 @@ func (l *Lab) newMeshClient(
 	return l.newPool(ctx, namespace, pod.Spec.ServiceAccountName, peer, address, sandbox.Dial)
 }
 
-// Observer returns tunnels through the ready pods of a waypoint's service that
-// show what a real ztunnel would not tell: certificates, and when GOAWAY comes.
-// They begin on the node, with the identity of a service account.
+// ObserverPool returns a pool that connects to a ready pod of the named
+// waypoint Service from the node, with the identity of serviceAccount. Unlike a
+// real ztunnel, the pool exposes the waypoint's certificate and the arrival of
+// a GOAWAY.
 func (l *Lab) ObserverPool(ctx context.Context, namespace, serviceAccount, waypoint string) (*ztun.Pool, error) {
 	return l.newPool(ctx, namespace, serviceAccount, SPIFFE(namespace, waypoint),
 		l.firstEndpointResolver(namespace, waypoint),
@@ -263,8 +280,8 @@ func (l *Lab) ObserverPool(ctx context.Context, namespace, serviceAccount, waypo
 		})
 }
 
-// firstOf returns a function that knows the address of a service's first ready
-// pod.
+// firstEndpointResolver returns a function that looks up the IP of a service's
+// first ready pod.
 func (l *Lab) firstEndpointResolver(namespace, service string) func(context.Context) (string, error) {
 	return cacheAddress(func(ctx context.Context) (string, error) {
 		ips, err := l.Endpoints(ctx, namespace, service)
@@ -278,8 +295,9 @@ func (l *Lab) firstEndpointResolver(namespace, service string) func(context.Cont
 	})
 }
 
-// remembered asks for an address at most every 50 ms. Tunnels are opened by the hundred each second, which would keep the API server busy,
-// and what a real ztunnel knows of endpoints is about as old.
+// cacheAddress returns a function that caches the result of resolve for 50 ms.
+// Tests open hundreds of tunnels per second, which would otherwise overload the
+// API server. A real ztunnel's view of the endpoints is about as stale.
 func cacheAddress(resolve func(context.Context) (string, error)) func(context.Context) (string, error) {
 	var mu sync.Mutex
 	var address string
@@ -315,7 +333,7 @@ func (l *Lab) newPool(
 	}, nil
 }
 
-// Endpoints returns the addresses of a service's ready pods.
+// Endpoints returns the IP addresses of a service's ready pods.
 func (l *Lab) Endpoints(ctx context.Context, namespace, service string) ([]string, error) {
 	slices, err := l.Kube.DiscoveryV1().EndpointSlices(namespace).List(ctx, metav1.ListOptions{
 		LabelSelector: serviceLabel + "=" + service,
@@ -335,7 +353,8 @@ func (l *Lab) Endpoints(ctx context.Context, namespace, service string) ([]strin
 	return ips, nil
 }
 
-// behind returns the ready pods behind NAME.NAMESPACE.svc.cluster.local:PORT, and the port at which they serve it.
+// resolveServiceAuthority returns the IPs of the ready pods and the target port
+// for an authority of the form NAME.NAMESPACE.svc.cluster.local:PORT.
 func (l *Lab) resolveServiceAuthority(ctx context.Context, authority string) (pods []string, port string, err error) {
 	host, wanted, _ := strings.Cut(authority, ":")
 	name, inside, _ := strings.Cut(strings.TrimSuffix(host, ".svc."+trustDomain), ".")
@@ -352,7 +371,7 @@ func (l *Lab) resolveServiceAuthority(ctx context.Context, authority string) (po
 	return nil, "", fmt.Errorf("service %s has no port %s", name, wanted)
 }
 
-// VIP returns ClusterIP:port of a service.
+// VIP returns the address of a service as ClusterIP:port.
 func (l *Lab) VIP(ctx context.Context, namespace, service string, port uint16) (string, error) {
 	object, err := l.Kube.CoreV1().Services(namespace).Get(ctx, service, metav1.GetOptions{})
 	if err != nil {
@@ -362,8 +381,8 @@ func (l *Lab) VIP(ctx context.Context, namespace, service string, port uint16) (
 	return netip.AddrPortFrom(ip, port).String(), err
 }
 
-// WaitReady waits until exactly n pods match the selector, all of them ready,
-// and returns them.
+// WaitReady waits up to limit until exactly n pods match selector and all of
+// them are ready. It returns those pods.
 func (l *Lab) WaitReady(
 	ctx context.Context, namespace, selector string, n int, limit time.Duration,
 ) (pods []corev1.Pod, err error) {

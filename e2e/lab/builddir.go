@@ -9,18 +9,21 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// programsPrefix begins the names of the folders that [Main] builds into. They
-// are all that a lab puts outside of its namespaces and its cache.
+// buildDirPrefix is the name prefix of the temporary directories into which
+// [Main] builds programs. Apart from its cache, they are the only files that a
+// lab creates outside its namespaces.
 const buildDirPrefix = "gowaypoint-lab-"
 
-// folder is one of them. As long as its owner lives, it is locked.
+// A buildDir is a temporary directory for built programs. It stays locked while
+// the process that owns it is running.
 type buildDir struct {
 	dir  string
 	lock *os.File
 }
 
-// programsFolder makes a folder in temp, and takes away those whose owners were
-// killed before they could.
+// newBuildDir creates and locks a build directory in temp. It first removes the
+// build directories of earlier runs that were killed before they could clean
+// up.
 func newBuildDir(temp string) (*buildDir, error) {
 	leftovers, err := filepath.Glob(filepath.Join(temp, buildDirPrefix+"*"))
 	if err != nil {
@@ -29,7 +32,7 @@ func newBuildDir(temp string) (*buildDir, error) {
 	for _, dir := range leftovers {
 		old, err := lockBuildDir(dir)
 		if err != nil {
-			continue // its owner lives, or has just removed it
+			continue // its owner is running or just removed it
 		}
 		if err := old.remove(); err != nil {
 			return nil, fmt.Errorf("removing what an earlier run has left: %w", err)
@@ -40,13 +43,14 @@ func newBuildDir(temp string) (*buildDir, error) {
 		if err != nil {
 			return nil, err
 		}
-		// A lab that starts right now may have taken it for a leftover. Once
-		// it is locked, and there, it is ours.
+		// A lab that is starting concurrently may have mistaken the new
+		// directory for a leftover. The directory is safe to use once it is
+		// locked and still exists.
 		if made, err := lockBuildDir(dir); err == nil {
 			if _, err := os.Stat(dir); err == nil {
 				return made, nil
 			}
-			_ = made.remove() // it is gone
+			_ = made.remove() // another lab already removed it
 		}
 	}
 }

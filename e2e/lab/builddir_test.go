@@ -10,7 +10,7 @@ import (
 
 func TestBuildDirRemovesOnlyLeftovers(t *testing.T) {
 	temp := t.TempDir()
-	leftover := filepath.Join(temp, buildDirPrefix+"1") // of a run that was killed
+	leftover := filepath.Join(temp, buildDirPrefix+"1") // from a run that was killed
 	if err := os.MkdirAll(filepath.Join(leftover, "bin"), 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -21,7 +21,7 @@ func TestBuildDirRemovesOnlyLeftovers(t *testing.T) {
 	if _, err := os.Stat(leftover); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("what was left is still there: %v", err)
 	}
-	second, err := newBuildDir(temp) // while the first one runs
+	second, err := newBuildDir(temp) // while the first is still locked
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -16,7 +16,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// followMesh keeps the directory like istiod's, until ctx ends. It returns when it is filled.
+// watchMesh keeps l.directory in sync with istiod until ctx is done. It returns
+// once the directory has been populated.
 func (l *Lab) watchMesh(ctx context.Context) error {
 	metadata, err := structpb.NewStruct(map[string]any{
 		"CLUSTER_ID": clusterID, "NAMESPACE": istioSystem, "NODE_NAME": nodeName,
@@ -48,7 +49,8 @@ func (l *Lab) watchMesh(ctx context.Context) error {
 	})
 }
 
-// capture takes the connections that programs in a pod open into the mesh, and has policy look at those that come from outside of it.
+// captureTraffic redirects a pod's outbound connections into the mesh, and
+// applies the L4 policies to inbound connections from outside the mesh.
 func (l *Lab) captureTraffic(sandbox *runner.Sandbox, identity *ztun.Identity) (release func(), err error) {
 	if err := sandbox.Do(func() error { return ztun.Capture(podSubnet.Addr()) }); err != nil {
 		return nil, err
@@ -67,7 +69,9 @@ func (l *Lab) captureTraffic(sandbox *runner.Sandbox, identity *ztun.Identity) (
 	return func() { endOutbound(); endInbound() }, nil
 }
 
-// kubeProxy has connections that programs in a pod open to services reach their endpoints. In pods of the mesh, ztunnel sees to that.
+// startKubeProxy forwards the connections that a pod outside the mesh opens to
+// a service IP to one of the service's endpoints. For pods in the mesh, ztunnel
+// does this.
 func (l *Lab) startKubeProxy(sandbox *runner.Sandbox) (release func(), err error) {
 	if err := sandbox.Do(func() error { return ztun.CapturePrefix(netip.MustParsePrefix(serviceCIDR)) }); err != nil {
 		return nil, err
@@ -76,7 +80,8 @@ func (l *Lab) startKubeProxy(sandbox *runner.Sandbox) (release func(), err error
 	return l.serveInPod(sandbox, ztun.OutboundPort, outbound.Serve)
 }
 
-// passing returns a dialer for connections that leave a pod past the redirection. What is meant for a service goes to an endpoint.
+// bypassDialer returns a dial function whose connections leave the pod without
+// being redirected. It translates a service address to an endpoint address.
 func (l *Lab) bypassDialer(sandbox *runner.Sandbox) func(context.Context, string) (net.Conn, error) {
 	return func(ctx context.Context, address string) (net.Conn, error) {
 		to, err := netip.ParseAddrPort(address)
@@ -90,7 +95,8 @@ func (l *Lab) bypassDialer(sandbox *runner.Sandbox) func(context.Context, string
 	}
 }
 
-// serve runs one of a pod's servers. The function that it returns ends it.
+// serveInPod runs serve on the given port in the pod's network namespace. The
+// returned function stops the server.
 func (l *Lab) serveInPod(
 	sandbox *runner.Sandbox, port int, serve func(net.Listener) error,
 ) (release func(), err error) {
@@ -106,7 +112,7 @@ func (l *Lab) serveInPod(
 		}
 	}()
 	return func() {
-		_ = listener.Close() // ends Serve
+		_ = listener.Close() // makes serve return
 		<-served
 	}, nil
 }

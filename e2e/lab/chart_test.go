@@ -14,7 +14,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/chart"
 )
 
-// takesTheChart gives what the chart makes of each of its values, and of its examples, to the API server, which says what it would do with it.
+// testChartIsAccepted renders the chart with the defaults, with every value
+// set, and with each example. It verifies with a server-side dry run that the
+// API server accepts the result without warnings.
 func (s *scenario) testChartIsAccepted(ctx context.Context, t *testing.T) {
 	every, err := os.ReadFile("../chart/testdata/every.yaml")
 	if err != nil {
@@ -38,7 +40,7 @@ func (s *scenario) testChartIsAccepted(ctx context.Context, t *testing.T) {
 	}
 	for _, name := range userValueFiles {
 		if filepath.Base(name) == "dual-stack.yaml" {
-			continue // the lab's cluster has one family of addresses, and refuses a second
+			continue // the single-stack cluster would reject it
 		}
 		values, err := os.ReadFile(name)
 		if err != nil {
@@ -46,7 +48,8 @@ func (s *scenario) testChartIsAccepted(ctx context.Context, t *testing.T) {
 		}
 		all[name] = string(values)
 	}
-	for _, namespace := range []string{"shop", "bookinfo"} { // those that the values name
+	// The namespaces that the values refer to.
+	for _, namespace := range []string{"shop", "bookinfo"} {
 		if out, err := s.Shell(ctx,
 			"kubectl get namespace "+namespace+" || kubectl create --save-config namespace "+namespace); err != nil {
 			t.Fatalf("%s %v", out, err)

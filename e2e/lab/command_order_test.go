@@ -12,7 +12,8 @@ import (
 	"time"
 )
 
-// ordersYAML is a service that may be read, and nothing else.
+// ordersYAML defines a Service, a client, and two policies that together allow
+// only GET requests.
 const ordersYAML = `
 apiVersion: v1
 kind: Namespace
@@ -60,8 +61,10 @@ spec:
   rules: [{to: [{operation: {methods: [POST]}}]}]
 `
 
-// opensNoDoor has a client ask all the time for what two policies forbid, one for the Service and one for its waypoint, while somebody moves the Service's traffic
-// in orders that make no sense. Commands may refuse; no request may get through.
+// testNoCommandOrderBypassesPolicy runs the commands that move a Service's
+// traffic between waypoints in nonsensical orders. Meanwhile, a client
+// continuously sends requests that a Service policy or a waypoint policy
+// denies. A command may fail, but no such request may be allowed.
 func (s *scenario) testNoCommandOrderBypassesPolicy(ctx context.Context, t *testing.T) {
 	s.applyForStep(ctx, t, strings.ReplaceAll(ordersYAML, "IMAGE", HelloV1Image))
 	if _, err := s.WaitReady(ctx, "orders", "app=orders", 1, 90*time.Second); err != nil {
@@ -99,21 +102,24 @@ func (s *scenario) testNoCommandOrderBypassesPolicy(ctx context.Context, t *test
 		command   string
 		wantError bool
 	}{
-		{"canary 100%" + commonFlags, true}, // of a waypoint that is not there
+		{"canary 100%" + commonFlags, true}, // the waypoint does not exist yet
 		{"delete waypoint -n orders --yes", true},
 		{"delete nobody -n orders --yes", true},
 		{"apply --canary 0% --image " + WaypointImage + commonFlags, false},
 		{"canary 10%" + commonFlags, false},
-		{"delete waypoint -n orders --yes", true}, // the rest goes there
+		{"delete waypoint -n orders --yes", true}, // it still gets the rest of the traffic
 		{"canary 100%" + commonFlags, false},
 		{"canary 100%" + commonFlags, false},
-		{"apply --for workload --image " + WaypointImage + commonFlags, true}, // it would take no Services any more
+		// It would no longer accept Services.
+		{"apply --for workload --image " + WaypointImage + commonFlags, true},
 		{"canary 50%" + commonFlags, false},
 		{"canary 0%" + commonFlags, false},
 		{"canary 0%" + commonFlags, false},
 		{"apply --image " + WaypointImage + commonFlags, false},
 		{"apply --name second --canary 30% --image " + WaypointImage + commonFlags, false},
-		{"delete default-waypoint -n orders --yes", false}, // the Service's own, while the second gets a share
+		// This is the Service's primary waypoint, while the second waypoint
+		// gets a percentage of the traffic.
+		{"delete default-waypoint -n orders --yes", false},
 		{"canary 0% --name second" + commonFlags, false},
 		{"delete second -n orders --yes", false},
 		{"delete default-waypoint -n orders --yes", true},
@@ -141,13 +147,14 @@ func (s *scenario) testNoCommandOrderBypassesPolicy(ctx context.Context, t *test
 	t.Logf("what was forbidden got %v", prober.resultCounts)
 }
 
-// doorkeeper asks for what is forbidden, with a new connection for each request.
+// A denialProber continuously sends requests that must be denied, each on a new
+// connection.
 type denialProber struct {
 	client MeshClient
 	vip    string
 
 	mu           sync.Mutex
-	command      string // that runs
+	command      string // the command that is currently running
 	resultCounts map[string]int
 	violations   []string
 }
@@ -158,11 +165,13 @@ func (d *denialProber) setCommand(command string) {
 	d.command = command
 }
 
-// start asks until the function that it returns is called, which may happen twice.
+// start sends requests until the returned function is called. That function may
+// be called more than once.
 func (d *denialProber) start() (end func()) {
 	ctx, stop := context.WithCancel(context.Background())
 	var workers sync.WaitGroup
-	for _, method := range []string{http.MethodPost, http.MethodDelete} { // one for each policy
+	// One method for each policy.
+	for _, method := range []string{http.MethodPost, http.MethodDelete} {
 		workers.Go(func() {
 			client := d.client.HTTP(d.vip, false)
 			client.Timeout = 2 * time.Second
@@ -170,7 +179,7 @@ func (d *denialProber) start() (end func()) {
 				a := sendHello(client, method)
 				d.record(method, a)
 				if a.err != nil {
-					time.Sleep(10 * time.Millisecond) // nobody listens: no reason to keep the machine busy
+					time.Sleep(10 * time.Millisecond) // avoid spinning while connections fail
 				}
 			}
 		})

@@ -21,13 +21,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/lab/ztun"
 )
 
-// Steps in which something changes or breaks while requests flow.
+// This file has the steps in which something changes or fails while requests
+// are in flight.
 
-// changesUnderLoad makes 100 changes of policy and endpoints through the API
-// server while requests flow that are allowed before and after each of them.
+// testConfigChangesUnderLoad makes 100 policy and endpoint changes through the
+// API server. Meanwhile it sends requests that are allowed both before and
+// after each change, and none of them may fail.
 func (s *scenario) testConfigChangesUnderLoad(ctx context.Context, t *testing.T) {
 	load := startLoad(t, s.clientTunnels, s.httpVIP, 2000)
-	kept := make([]*http.Client, 4) // one connection each, kept over all changes
+	kept := make([]*http.Client, 4) // one connection each, open throughout
 	for i := range kept {
 		kept[i] = s.clientTunnels.HTTP(s.httpVIP, true)
 		mustSendHello(t, kept[i], http.MethodGet)
@@ -51,9 +53,9 @@ func (s *scenario) testConfigChangesUnderLoad(ctx context.Context, t *testing.T)
 	load.stopAndCheck(t)
 }
 
-// waitVerdict waits until a POST over a fresh tunnel is answered with the
-// status. Then the change is in force, and the very next request of each
-// connection that has been open all the time has to follow it.
+// waitForDecision waits until a POST on a new tunnel gets status, which shows
+// that a policy change is active. It then verifies that the very next request
+// on each keep-alive connection in kept gets the same status.
 func (s *scenario) waitForDecision(t *testing.T, kept []*http.Client, status int) {
 	t.Helper()
 	s.waitStatus(t, s.clientTunnels.HTTP(s.httpVIP, false), http.MethodPost, status)
@@ -64,8 +66,8 @@ func (s *scenario) waitForDecision(t *testing.T, kept []*http.Client, status int
 	}
 }
 
-// serve puts a pod into the Service helloworld or takes it out; the pod itself
-// goes on.
+// setPodInService adds pod to the helloworld Service or removes it, by changing
+// a label. The pod keeps running.
 func (s *scenario) setPodInService(ctx context.Context, t *testing.T, pod string, in bool) {
 	t.Helper()
 	patch := fmt.Appendf(nil, `{"metadata":{"labels":{"serves":%q}}}`,
@@ -76,14 +78,16 @@ func (s *scenario) setPodInService(ctx context.Context, t *testing.T, pod string
 	}
 }
 
-// waitVersions waits until exactly these versions answer.
+// waitVersions waits until responses arrive from exactly the versions in want.
 func (s *scenario) waitVersions(t *testing.T, want ...string) {
 	t.Helper()
 	client := s.clientTunnels.HTTP(s.httpVIP, true)
 	defer client.CloseIdleConnections()
 	eventually(t, 30*time.Second, func() error {
 		seen := map[string]bool{}
-		for range 20 { // two that take turns, or are drawn by lot, both show up: 1 in 500,000 does not
+		// With random balancing over two versions, 20 requests miss one of them
+		// only once in 500,000 tries.
+		for range 20 {
 			a := sendHello(client, http.MethodGet)
 			if a.err != nil || a.status != http.StatusOK {
 				return fmt.Errorf("GET: %s", a)
@@ -103,13 +107,13 @@ func (s *scenario) testIstiodOutage(ctx context.Context, t *testing.T) {
 	s.KillIstiod()
 	restarted := false
 	defer func() {
-		if !restarted { // the steps after this one need it
+		if !restarted { // later steps need istiod
 			if err := s.StartIstiod(ctx); err != nil {
 				t.Error(err)
 			}
 		}
 	}()
-	time.Sleep(5 * time.Second) // long enough for several attempts to reconnect
+	time.Sleep(5 * time.Second) // allows several reconnection attempts
 	if _, err := s.FetchIdentity(ctx, testNamespace, "client"); err == nil {
 		t.Error("istiod has signed a certificate after its death")
 	}
@@ -120,15 +124,16 @@ func (s *scenario) testIstiodOutage(ctx context.Context, t *testing.T) {
 	if err := s.StartIstiod(ctx); err != nil {
 		t.Fatal(err)
 	}
-	// Configuration flows again.
+	// Verify that configuration reaches the waypoint again.
 	client := s.clientTunnels.HTTP(s.httpVIP, true)
 	s.applyForStep(ctx, t, getOnlyPolicy)
 	s.waitStatus(t, client, http.MethodPost, http.StatusForbidden)
 	s.remove(ctx, t, getOnlyPolicy)
 	s.waitStatus(t, client, http.MethodPost, http.StatusOK)
 	load.stopAndCheck(t)
-	// A real ztunnel tries again more and more rarely, up to 15 s apart. Until it has found istiod it knows nothing of pods that come and go, and
-	// whatever waypoint is replaced meanwhile loses requests.
+	// A real ztunnel backs off for up to 15 s between reconnection attempts.
+	// Until it reconnects, it does not learn of pod changes, so replacing a
+	// waypoint in that time would lose requests.
 	eventually(t, time.Minute, func() error { return s.checkZtunnelsConnected(ctx, s.clientPod, s.otherPod) })
 }
 
@@ -151,7 +156,8 @@ func (s *scenario) testRollingRestart(ctx context.Context, t *testing.T) {
 	old := s.waitReady(ctx, t, waypointPodSelector, 1)[0]
 	observer := s.newObserver(ctx, t)
 	load := startLoad(t, s.clientTunnels, s.httpVIP, lightLoadRate)
-	// There is always one whose answer has begun when SIGTERM comes.
+	// These slow requests ensure that a response is in progress when SIGTERM
+	// arrives.
 	slow := startLoadOnPath(t, s.clientTunnels, s.httpVIP, "/hello?wait=3s", 4)
 	goneAway := make(chan time.Time, 1)
 	watching, stop := context.WithCancel(ctx)
@@ -167,7 +173,7 @@ func (s *scenario) testRollingRestart(ctx context.Context, t *testing.T) {
 	}()
 	time.Sleep(time.Second)
 	patch := fmt.Sprintf(`{"spec":{"template":{"metadata":{"annotations":{"kubectl.kubernetes.io/restartedAt":%q}}}}}`,
-		time.Now().Format(time.RFC3339)) // kubectl rollout restart
+		time.Now().Format(time.RFC3339)) // as kubectl rollout restart does
 	if _, err := s.Kube.AppsV1().Deployments(testNamespace).Patch(ctx, waypointName, types.StrategicMergePatchType,
 		[]byte(patch), metav1.PatchOptions{}); err != nil {
 		t.Fatal(err)
@@ -183,8 +189,10 @@ func (s *scenario) testRollingRestart(ctx context.Context, t *testing.T) {
 	t.Logf("the old waypoint took %v to end", exit.ShutdownTime)
 	select {
 	case at := <-goneAway:
-		// What is pooled in ztunnels leaves by this and nothing else.
-		if after := at.Sub(exit.SignaledAt); after < 0 || after > 2*time.Second { // of 5: a slow machine, not the end of the drain
+		// Only a GOAWAY makes ztunnels stop using their pooled connections. Two
+		// seconds allow for a slow machine but are well short of the
+		// five-second drain.
+		if after := at.Sub(exit.SignaledAt); after < 0 || after > 2*time.Second {
 			t.Errorf("GOAWAY came %v after SIGTERM, want it at once", after)
 		}
 	default:
@@ -192,8 +200,9 @@ func (s *scenario) testRollingRestart(ctx context.Context, t *testing.T) {
 	}
 }
 
-// observer looks at the waypoint from outside of the clients' ztunnels, with one
-// connection that has been used.
+// newObserver returns a pool that connects to the waypoint independently of the
+// clients' ztunnels. The pool has one connection, which has already served a
+// request.
 func (s *scenario) newObserver(ctx context.Context, t *testing.T) *ztun.Pool {
 	t.Helper()
 	o, err := s.ObserverPool(ctx, testNamespace, "client", waypointName)
@@ -219,19 +228,21 @@ spec:
   selector: {matchLabels: {gateway.networking.k8s.io/gateway-name: waypoint}}
   environmentVariables: {SECRET_TTL: %s}
 `, ttl))
-	// istiod looks at ProxyConfig when it renders the Gateway.
+	// istiod reads ProxyConfig only when it renders the Gateway, so change the
+	// Gateway.
 	s.annotateGateway(ctx, t, "gowaypoint.lab/changed", time.Now().Format(time.RFC3339))
 	s.waitReplaced(ctx, t, old.Name)
 	observer := s.newObserver(ctx, t)
 	seen := map[string]bool{}
 	began := time.Now()
 	for time.Since(began) < 2*ttl {
-		observer.Reset() // a handshake
+		observer.Reset() // force a new handshake
 		if a := mustSendHello(t, observer.HTTP(s.httpVIP, false), http.MethodGet); a.status != http.StatusOK {
 			t.Fatalf("GET: %s", a)
 		}
 		leaf := observer.Certificate()
-		if life := leaf.NotAfter.Sub(leaf.NotBefore); life > ttl+5*time.Minute { // istiod back-dates against clock skew
+		// istiod backdates to allow for clock skew.
+		if life := leaf.NotAfter.Sub(leaf.NotBefore); life > ttl+5*time.Minute {
 			t.Fatalf("the certificate is valid for %v", life)
 		}
 		if left := time.Until(leaf.NotAfter); left <= 0 {
@@ -246,11 +257,14 @@ spec:
 	load.stopAndCheck(t)
 }
 
-// answersNoErrors reads the access logs of all waypoints there have been: what
-// a client has not noticed because it was tried again shows here.
+// testAccessLogsHaveNoErrors checks the access logs of all waypoint pods so
+// far. It catches errors that a client did not notice because the request was
+// retried.
 func (s *scenario) testAccessLogsHaveNoErrors(_ context.Context, t *testing.T) {
 	files, err := filepath.Glob(s.Runner.LogPath(testNamespace, waypointName+"-*"))
-	if err != nil || len(files) < 3 { // the first, its successor, and the one with short-lived certificates
+	// There must be logs of the first pod, its replacement, and the pod with
+	// short-lived certificates.
+	if err != nil || len(files) < 3 {
 		t.Fatalf("logs of waypoints: %q, %v", files, err)
 	}
 	requests, errors := 0, 0
@@ -276,10 +290,16 @@ func (s *scenario) testAccessLogsHaveNoErrors(_ context.Context, t *testing.T) {
 	t.Logf("%d lines in %d access logs, %d errors", requests, len(files), errors)
 }
 
-// endsWell tells whether the response flags of an answered request speak of no error. DC and DR are a client that leaves what has no end: a
-// WebSocket's connection, the stream of a gRPC call. Which of the two a gRPC client makes depends on whether its RST_STREAM gets out before the
-// connection closes. A WebSocket that its server closes, because the client has, is logged with UC, as by Envoy. DPE are the requests of `waypoint conformance` that
-// nobody may take.
+// hasBenignFlags reports whether the response flags of an access log entry with
+// the given status code indicate no error. These flags are expected:
+//
+//   - DC and DR occur when a client leaves a WebSocket or a gRPC stream. A gRPC
+//     client causes one or the other depending on whether its RST_STREAM is
+//     sent before the connection closes.
+//   - UC with status 101 occurs when a server closes a WebSocket after the
+//     client did. Envoy logs the same.
+//   - DPE with status 400 is caused by the malformed requests that `waypoint
+//     conformance` sends.
 func hasBenignFlags(code, flags string) bool {
 	return flags == "-" || flags == "DC" || flags == "DR" || code == "101" && flags == "UC" ||
 		code == "400" && flags == "DPE"

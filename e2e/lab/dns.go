@@ -12,11 +12,12 @@ import (
 	"github.com/miekg/dns"
 )
 
-// ttl of DNS answers, in seconds: Kubernetes' own.
+// dnsTTLSeconds is the TTL of DNS records, the same as in Kubernetes.
 const dnsTTLSeconds = 5
 
-// serveDNS answers for the names of services, from the node's address, until ctx ends. Pods of the mesh also learn its own names, as from their ztunnel.
-// Nobody is asked for other names: there are none.
+// serveDNS serves DNS for service names on the node's address until ctx is
+// done. Pods in the mesh can also resolve mesh-only names, as they would
+// through ztunnel. Queries for other names are not forwarded and get NXDOMAIN.
 func (l *Lab) serveDNS(ctx context.Context) error {
 	handler := dns.HandlerFunc(func(w dns.ResponseWriter, request *dns.Msg) {
 		if err := w.WriteMsg(l.resolveDNSQuery(request, l.ztunnels.has(hostOf(w.RemoteAddr())))); err != nil &&
@@ -42,13 +43,14 @@ func (l *Lab) serveDNS(ctx context.Context) error {
 		case <-time.After(10 * time.Second):
 			return errors.New("the DNS server does not start")
 		}
-		context.AfterFunc(ctx, func() { _ = server.Shutdown() }) // it runs
+		// The server is known to be running.
+		context.AfterFunc(ctx, func() { _ = server.Shutdown() })
 	}
 	return nil
 }
 
 func hostOf(address net.Addr) string {
-	host, _, _ := net.SplitHostPort(address.String()) // it comes from a socket
+	host, _, _ := net.SplitHostPort(address.String()) // a socket address is always valid
 	return host
 }
 

@@ -1,58 +1,67 @@
 // Package lab runs a real Istio control plane and real waypoint pods on one
-// machine, without containers and without a cluster, and walks them through
-// the scenarios of lab_test.go.
+// machine, without containers or a cluster, and runs the scenarios of
+// lab_test.go against them.
 //
-//	sudo make lab        or        cd e2e && go test -tags lab ./lab/... -count=1 -v
+//	sudo make lab
 //
-// What is real: etcd, kube-apiserver, kube-controller-manager, istiod and
-// istioctl, which build.sh provides; every manifest istioctl would install, but for workloads and
-// webhooks; the Deployment that istiod makes of a Gateway; our binary, run from
-// that Deployment.
+// The equivalent go command is:
 //
-// What stands in: package runner for kubelet, scheduler and container runtime,
-// an /etc/hosts for DNS, the annotation that Istio's CNI would put on ambient
-// pods, and package ztun for ztunnel, unless you name a real one, and for the
-// gateway between networks.
+//	cd e2e && go test -tags lab ./lab/... -count=1 -v
+//
+// These parts are real: etcd, kube-apiserver, kube-controller-manager, istiod
+// and istioctl, which build.sh provides; every manifest that istioctl would
+// install, except workloads and webhooks; the Deployment that istiod generates
+// for a Gateway; and the gowaypoint binary, which is run from that Deployment.
+//
+// These parts are simulated: package runner replaces the kubelet, the scheduler
+// and the container runtime. An /etc/hosts file replaces DNS. The lab adds the
+// annotation that Istio's CNI would put on ambient pods. Package ztun replaces
+// the gateway between networks and, unless you provide a real one, ztunnel.
 //
 // # Isolation
 //
-// [Main] runs the test binary a second time inside network, mount and process
-// namespaces of its own, with a private /run that holds all state. So ports
-// are fixed, several labs can run side by side, and when the first process
-// ends for whatever reason the kernel takes away everything else: processes,
-// interfaces, mounts and files. It needs root (CAP_SYS_ADMIN, CAP_NET_ADMIN),
-// and no program of the machine but Go and those that every Debian has.
+// [Main] runs the test binary a second time in new network, mount and PID
+// namespaces, with a private /run that holds all state. The lab can therefore
+// use fixed ports, and several labs can run concurrently. When the first
+// process exits for any reason, the kernel removes all other processes,
+// interfaces, mounts and files. The lab needs root (CAP_SYS_ADMIN and
+// CAP_NET_ADMIN), Go, and otherwise only programs that every Debian system has.
 //
-//	lab's network namespace                       10.244.0.1 = node
+//	lab's network namespace                     10.244.0.1 = node
 //	  etcd, kube-apiserver :6443, kube-controller-manager,
 //	  istiod :15010 :15012, pod runner, ztun
-//	  bridge mesh0 ── eth0 of pod 10.244.0.2 (helloworld)   :5000, ztun :15008
-//	               ├─ eth0 of pod 10.244.0.3 (waypoint)     :15008 :15021 …
+//	  bridge mesh0 ── eth0 of pod 10.244.0.2 (helloworld)  :5000, ztun :15008
+//	               ├─ eth0 of pod 10.244.0.3 (waypoint)    :15008 :15021 …
 //	               └─ …
 //
-// # A real ztunnel
+// # Using a real ztunnel
 //
-// There is no package of ztunnel. If you have built one, name it, and each
-// ambient pod gets its own, in its network namespace and in dedicated mode, with
-// the redirection that Istio's CNI sets up: applications and clients then know
-// nothing of the mesh. It needs iptables (Debian: package iptables).
+// There is no prebuilt package of ztunnel. If you have built it, set
+// GOWAYPOINT_LAB_ZTUNNEL to its path. Each ambient pod then runs a ztunnel in
+// dedicated mode in its network namespace, with the redirection that Istio's
+// CNI sets up, so applications and clients are unaware of the mesh. This needs
+// iptables (Debian package iptables).
 //
 //	sudo GOWAYPOINT_LAB_ZTUNNEL=/path/to/ztunnel make lab
 //
-// # Programs that know nothing of the mesh
+// # Running mesh-unaware programs
 //
-// With [Options.Captured] package ztun does the same for what pods send and get: it is taken into the mesh, and the names of services resolve. For pods
-// outside of the mesh, the lab is kube-proxy. Tests of other modules use this, with images of their own: see [Main] and e2e/gatewayapi.
+// With [Options.CaptureTraffic], package ztun likewise redirects the inbound
+// and outbound traffic of ambient pods into the mesh, and service names resolve
+// through DNS. For pods outside the mesh, the lab acts as kube-proxy. Tests in
+// other modules use this mode with custom images; see [Main] and
+// e2e/gatewayapi.
 //
-// # Variables
+// # Environment variables
 //
-//	GOWAYPOINT_LAB_CACHE      where build.sh keeps the control plane (~/.cache/gowaypoint-lab)
-//	GOWAYPOINT_LAB_NEWEST     not empty: build the newest Kubernetes, also where micromamba can install one
-//	GOWAYPOINT_LAB_WAYPOINT   a static waypoint binary to be tried instead of cmd/waypoint
-//	GOWAYPOINT_LAB_ZTUNNEL    a real ztunnel to be used instead of package ztun
-//	GOWAYPOINT_LAB_ARTIFACTS  a folder that gets all logs
+//	GOWAYPOINT_LAB_CACHE      directory in which build.sh caches the control plane (~/.cache/gowaypoint-lab)
+//	GOWAYPOINT_LAB_NEWEST     if not empty, build the newest Kubernetes even if micromamba can install one
+//	GOWAYPOINT_LAB_WAYPOINT   static waypoint binary to test instead of cmd/waypoint
+//	GOWAYPOINT_LAB_ZTUNNEL    real ztunnel binary to use instead of package ztun
+//	GOWAYPOINT_LAB_ARTIFACTS  directory to which all logs are copied
 //
-// The first run builds istiod and istioctl, and without micromamba Kubernetes
-// too, which needs the Go module proxy and takes many minutes. Starting the
-// control plane takes 10 seconds, all steps of [TestWaypoint] a few minutes.
+// The first run builds istiod and istioctl, and also Kubernetes if micromamba
+// is not available. That build needs the Go module proxy and takes many
+// minutes. Starting the control plane takes 10 seconds, and all steps of
+// [TestWaypoint] take a few minutes.
 package lab

@@ -16,7 +16,8 @@ import (
 	"time"
 )
 
-// notHere are commands of the documents, by what they begin with, that need more than the lab, and why.
+// skippedDocCommands maps the prefix of each documented command that the lab
+// does not run to the reason.
 var skippedDocCommands = map[string]string{
 	"kind create cluster":                            "the lab is the cluster",
 	"kubectl apply --server-side -f https://github.": "the lab has applied the same CRDs, out of the module",
@@ -45,7 +46,8 @@ var skippedDocCommands = map[string]string{
 		"no pod here",
 }
 
-// verdicts are how commands may end that have an answer: something differs, a request is refused.
+// allowedExitErrors maps commands to the exit error that they use to report a
+// result, such as a difference or a denied request, rather than a failure.
 var allowedExitErrors = map[string]string{"waypoint preflight": "exit status 1", "waypoint authz ": "exit status 1"}
 
 var (
@@ -57,7 +59,9 @@ var (
 		`^kubectl exec -n shop deploy/client -- curl -s -w ' %\{http_code}'(?: -X ([A-Z]+))? http://cart(/\S*)$`)
 )
 
-// followsThePage types what docs/getting-started/kubernetes.md says, in its order. What follows a # there has to be in the output.
+// testGettingStartedGuide runs the commands of
+// docs/getting-started/kubernetes.md in order. If a command has a # comment,
+// its output must contain the text of that comment.
 func (s *scenario) testGettingStartedGuide(ctx context.Context, t *testing.T) {
 	page, err := os.ReadFile("../../docs/getting-started/kubernetes.md")
 	if err != nil {
@@ -75,7 +79,9 @@ func (s *scenario) testGettingStartedGuide(ctx context.Context, t *testing.T) {
 	t.Cleanup(func() { _, _ = s.Shell(ctx, "kubectl delete namespace shop --wait=false") })
 	ran := 0
 	for _, line := range extractDocCommands(string(page)) {
-		if strings.HasSuffix(line, "proxyImage-") { // Envoy comes back, which the lab does not have
+		// This command switches back to Envoy, which the lab does not have, so
+		// run the other pages first.
+		if strings.HasSuffix(line, "proxyImage-") {
 			ran += s.runOtherDocCommands(ctx, t, dir, extractDocCommands(string(page)))
 		}
 		command, want, _ := strings.Cut(line, "    # ")
@@ -86,8 +92,10 @@ func (s *scenario) testGettingStartedGuide(ctx context.Context, t *testing.T) {
 	}
 }
 
-// followsOtherPages types the commands of all other documents that need a cluster, with the waypoint of docs/getting-started/kubernetes.md in it. Those that it types itself
-// are left out.
+// runOtherDocCommands runs the cluster commands of all other documents against
+// the waypoint from docs/getting-started/kubernetes.md. It skips the commands
+// in guideCommands, which that guide already runs, and returns the number of
+// commands run.
 func (s *scenario) runOtherDocCommands(
 	ctx context.Context, t *testing.T, dir string, guideCommands []string,
 ) (ran int) {
@@ -95,7 +103,9 @@ func (s *scenario) runOtherDocCommands(
 	if err != nil {
 		t.Fatal(err)
 	}
-	// `kubectl logs deploy/waypoint` means the namespace that people are in, and policies/ is a folder with theirs.
+	// The documents assume that the current namespace has the waypoint, as in
+	// `kubectl logs deploy/waypoint`, and that the directory policies/ holds
+	// the reader's policies.
 	if out, err := s.Shell(ctx, "kubectl config set-context --current --namespace=shop && mkdir -p "+dir+
 		"/policies && cp "+dir+"/policy.yaml "+dir+"/policies"); err != nil {
 		t.Fatalf("%s %v", out, err)
@@ -109,13 +119,14 @@ func (s *scenario) runOtherDocCommands(
 		if err != nil {
 			t.Fatal(err)
 		}
-		// The policy guides contain invalid policies on purpose, and TestConsole
-		// in extend/program runs their examples.
+		// The policy guides contain invalid policies on purpose, and
+		// TestConsoleExamples in internal/cli runs their examples.
 		if !strings.Contains(filepath.Base(page), "polic") {
 			s.validateManifests(ctx, t, dir, string(text))
 		}
 		for _, line := range extractDocCommands(string(text)) {
-			if command, _, _ := strings.Cut(line, "  # "); !slices.Contains(guideCommands, line) { // what follows is a remark
+			// Here a comment is not expected output.
+			if command, _, _ := strings.Cut(line, "  # "); !slices.Contains(guideCommands, line) {
 				ran += s.checkDocCommand(ctx, t, dir, command, "")
 			}
 		}
@@ -134,7 +145,9 @@ func (s *scenario) validateManifests(ctx context.Context, t *testing.T, dir, pag
 	}
 }
 
-// follows runs a command until its output has what the page says, or says why not. It returns how many have run.
+// checkDocCommand runs a documented command and checks that its output contains
+// want. It returns 1 if the command ran, or logs the reason and returns 0 if
+// the command is skipped.
 func (s *scenario) checkDocCommand(ctx context.Context, t *testing.T, dir, command, want string) int {
 	command, want = strings.TrimSpace(command), strings.TrimSpace(want)
 	if reason := skipReason(command); reason != "" {
@@ -146,7 +159,7 @@ func (s *scenario) checkDocCommand(ctx context.Context, t *testing.T, dir, comma
 	}
 	has := strings.Contains
 	if docRequestPattern.MatchString(command) {
-		has = strings.HasSuffix // the status; the body may have any number
+		has = strings.HasSuffix // match the status, not a number in the body
 	}
 	var out string
 	// A reader pastes the commands without pauses, so each gets one attempt.
@@ -174,7 +187,8 @@ func (s *scenario) checkDocCommand(ctx context.Context, t *testing.T, dir, comma
 	return 1
 }
 
-// commandsIn returns the lines of a page that need a cluster: in blocks without a language.
+// extractDocCommands returns the commands on page that need a cluster. It
+// considers only code blocks without a language.
 func extractDocCommands(page string) (lines []string) {
 	language, inside := "", false
 	for _, line := range strings.Split(page, "\n") {
@@ -198,7 +212,9 @@ func skipReason(command string) string {
 	return ""
 }
 
-// typed runs a command of the page. The requests of its client go through the tunnels of the lab, since the pod has no ztunnel that would take them from curl.
+// execDocCommand executes a documented command in dir. It sends a curl request
+// through the lab's mesh client instead, because the client pod has no ztunnel
+// to intercept curl's connections.
 func (s *scenario) execDocCommand(ctx context.Context, dir, command string) (string, error) {
 	request := docRequestPattern.FindStringSubmatch(command)
 	if request == nil {

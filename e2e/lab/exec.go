@@ -15,9 +15,9 @@ import (
 	"k8s.io/client-go/tools/remotecommand"
 )
 
-// Exec runs a command in a pod's first container, as kubectl exec does, and
-// returns its standard output; on failure the error holds what it said. It is
-// given a minute.
+// Exec runs a command in a pod's first container, like kubectl exec, and
+// returns its standard output. If the command fails, the error includes its
+// standard error. The timeout is one minute.
 func (l *Lab) Exec(ctx context.Context, namespace, pod string, argv ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -34,8 +34,9 @@ func (l *Lab) Exec(ctx context.Context, namespace, pod string, argv ...string) (
 	return out.String(), nil
 }
 
-// Shell runs a line as somebody types it who has kubectl, istioctl and waypoint, and returns all that it prints; on failure, the error is that of the
-// command that ended with it. It is given two minutes.
+// Shell runs line in bash, with kubectl, istioctl and waypoint on the PATH, and
+// returns the combined output. If line fails, the error carries the exit status
+// of the failed command. The timeout is two minutes.
 func (l *Lab) Shell(ctx context.Context, line string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()

@@ -15,36 +15,43 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/ztunnel"
 )
 
-// What the outer process tells the inner one.
+// The outer process passes these environment variables to the inner process.
 const (
-	envInside   = "GOWAYPOINT_LAB_INSIDE"   // set: we are the inner one
-	envTools    = "GOWAYPOINT_LAB_TOOLS"    // folder that build.sh made
-	envPrograms = "GOWAYPOINT_LAB_PROGRAMS" // folder with waypoint and helloworld, ours to remove
+	envInside = "GOWAYPOINT_LAB_INSIDE" // set in the inner process
+	envTools  = "GOWAYPOINT_LAB_TOOLS"  // the directory that build.sh created
+	// envPrograms names the directory with the built programs. The inner
+	// process removes that directory.
+	envPrograms = "GOWAYPOINT_LAB_PROGRAMS"
 )
 
-// envWaypoint, if set by the user, is the absolute path of a static waypoint
-// binary to be used instead of building cmd/waypoint.
+// envWaypoint names the environment variable that holds the absolute path of a
+// static waypoint binary to use instead of building cmd/waypoint.
 const envWaypoint = "GOWAYPOINT_LAB_WAYPOINT"
 
-// envArtifacts, if set by the user, is a folder that gets a copy of all logs.
+// envArtifacts names the environment variable that holds the directory to which
+// all logs are copied.
 const envArtifacts = "GOWAYPOINT_LAB_ARTIFACTS"
 
-// state is where the inner process keeps everything. /run is its own, in memory.
+// stateDir holds all state of the inner process. That process has a private,
+// in-memory /run.
 const stateDir = "/run/lab"
 
-// Program is a command that a test has in images of its own. It is built in the test's module, with the flags of build.sh, so that it shares what
-// the build cache has of Istio; it may need the machine's C library, see [runner.Libraries].
+// A Program is a command that a test uses in its custom images. It is built in
+// the test's module with the same flags as in build.sh, so that it reuses
+// Istio's packages from the build cache. It may need the machine's C library;
+// see [runner.Libraries].
 type Program struct {
-	Name    string // of the file
+	Name    string // file name of the binary
 	Package string
 }
 
-// Path of the program, inside [Main].
+// Path returns the path of the built program. It is valid only in the tests
+// that [Main] runs.
 func (p Program) Path() string { return filepath.Join(programsDir, p.Name) }
 
-// Main runs the tests of m inside namespaces of their own and returns the exit
-// code for TestMain. Without root nothing can run: outside CI it says so and
-// passes, in CI (CI=true) it fails. The programs are built before.
+// Main builds the lab's programs and those in more, runs the tests of m in new
+// namespaces, and returns the exit code for TestMain. Without root, Main prints
+// a notice and runs no tests. It then returns 0, or 1 in CI (CI=true).
 func Main(m interface{ Run() int }, more ...Program) int {
 	if os.Getenv(envInside) != "" {
 		if err := setUpNamespaces(); err != nil {
@@ -68,7 +75,8 @@ func Main(m interface{ Run() int }, more ...Program) int {
 	return code
 }
 
-// enter builds what the lab runs and starts this binary again in new namespaces.
+// runInNamespaces builds the lab's programs, reruns this binary in new
+// namespaces, and returns its exit code.
 func runInNamespaces(more []Program) (code int, err error) {
 	programs, err := newBuildDir(os.TempDir())
 	if err != nil {
@@ -84,8 +92,8 @@ func runInNamespaces(more []Program) (code int, err error) {
 		return 0, err
 	}
 
-	// The kernel sends the death signal when the thread that started the
-	// child ends, so this one has to stay.
+	// The kernel sends the death signal when the thread that started the child
+	// exits, so keep this thread alive.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	cmd := exec.Command(self, os.Args[1:]...)
@@ -103,10 +111,12 @@ func runInNamespaces(more []Program) (code int, err error) {
 	return 0, err
 }
 
-// build makes the control plane (cached) and the programs of this repository,
-// and returns the folder of the former.
+// buildPrograms builds the control plane, which is cached, and builds this
+// repository's programs into the directory programs. It returns the directory
+// of the control plane tools.
 func buildPrograms(programs string, more []Program) (tools string, err error) {
-	find := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/gowaypoint/gowaypoint/e2e") // tests of other modules use the lab as well
+	// The caller may be in another module.
+	find := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/gowaypoint/gowaypoint/e2e")
 	find.Stderr = os.Stderr
 	found, err := find.Output()
 	if err != nil {
@@ -152,9 +162,9 @@ func buildPrograms(programs string, more []Program) (tools string, err error) {
 	return strings.TrimSpace(string(out)), nil
 }
 
-// settleIn prepares the namespaces that enter made.
+// setUpNamespaces prepares the namespaces that runInNamespaces created.
 func setUpNamespaces() error {
-	// Nothing that is mounted here may show outside.
+	// Mounts created here must not propagate to the host.
 	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
 		return fmt.Errorf("making mounts private: %w", err)
 	}
@@ -173,11 +183,12 @@ func setUpNamespaces() error {
 	return nil
 }
 
-// programs is where the inner process has the programs of this repository.
+// programsDir is the directory in which the inner process keeps the built
+// programs.
 var programsDir = filepath.Join(stateDir, "programs")
 
-// takeOver moves the programs into our own /run, so that not even the outer
-// process's sudden end leaves anything behind.
+// moveProgramsInside moves the built programs into the private /run, so that
+// nothing is left behind even if the outer process is killed.
 func moveProgramsInside(from string) error {
 	if err := copyFiles(from, programsDir, 0o755); err != nil {
 		return err

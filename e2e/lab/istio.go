@@ -20,15 +20,17 @@ const (
 	istiodPod   = "istiod-lab"
 )
 
-// left out of what istioctl would install: workloads, which run as processes
-// or not at all, and webhooks, since the API server does not reach them.
+// skippedKinds lists the kinds of objects from istioctl that the lab does not
+// install. Workloads run as plain processes or not at all, and the API server
+// cannot reach webhooks.
 var skippedKinds = map[string]bool{
 	"Deployment": true, "DaemonSet": true, "HorizontalPodAutoscaler": true, "PodDisruptionBudget": true,
 	"MutatingWebhookConfiguration": true, "ValidatingWebhookConfiguration": true,
-	"CustomResourceDefinition": true, // applied before, from the same module
+	"CustomResourceDefinition": true, // applied earlier, from the same module
 }
 
-// installIstio applies the CRDs and what istioctl generates.
+// installIstio applies the CRDs and the manifests that istioctl generates with
+// the given --set values.
 func (l *Lab) installIstio(ctx context.Context, values []string) error {
 	definitions, err := readCRDs(l.kubernetes.toolsDir)
 	if err != nil {
@@ -37,7 +39,7 @@ func (l *Lab) installIstio(ctx context.Context, values []string) error {
 	if err := l.manifests.apply(ctx, definitions...); err != nil {
 		return err
 	}
-	// The access log is part of what is tested; Istio's default is none.
+	// The tests check the access log, which Istio disables by default.
 	arguments := []string{
 		"manifest", "generate", "--set", "profile=ambient", "--set", "meshConfig.accessLogFile=/dev/stdout",
 	}
@@ -64,8 +66,8 @@ func (l *Lab) installIstio(ctx context.Context, values []string) error {
 		return err
 	}
 
-	// The process shows up as a pod: so its Service has an endpoint, and
-	// istioctl finds a place to forward ports to.
+	// Represent the istiod process as a mirror pod, so that its Service has an
+	// endpoint and istioctl can forward ports to it.
 	_, err = l.Kube.CoreV1().Pods(istioSystem).Create(ctx, &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{
 			Name:        istiodPod,
@@ -80,13 +82,14 @@ func (l *Lab) installIstio(ctx context.Context, values []string) error {
 	return err
 }
 
-// StartIstiod starts istiod, also again after KillIstiod, and waits until it
-// is ready. Settings are variables of its environment, as NAME=value.
+// StartIstiod starts istiod and waits until it is ready. It may be called again
+// after [Lab.KillIstiod]. Each setting is an environment variable in the form
+// NAME=value.
 func (l *Lab) StartIstiod(ctx context.Context, settings ...string) error {
 	cmd := l.kubernetes.command("pilot-discovery", "discovery", "--kubeconfig="+istiodKubeconfig,
 		"--monitoringAddr=:15014", "--domain=cluster.local", "--keepaliveMaxServerConnectionAge=30m",
 		"--log_output_level=default:info", "--ctrlz_port=0")
-	// As in istiod's Deployment.
+	// These variables match istiod's Deployment.
 	cmd.Env = append(cmd.Env,
 		"POD_NAME="+istiodPod, "POD_NAMESPACE="+istioSystem, "SERVICE_ACCOUNT=istiod", "REVISION=default",
 		"CLUSTER_ID="+clusterID, "PILOT_CERT_PROVIDER=istiod", "PILOT_ENABLE_AMBIENT=true", "PILOT_TRACE_SAMPLING=1",
@@ -99,11 +102,11 @@ func (l *Lab) StartIstiod(ctx context.Context, settings ...string) error {
 	return l.istiod.waitHTTP(http.DefaultClient, "http://127.0.0.1:8080/ready", time.Minute)
 }
 
-// KillIstiod ends istiod as an accident would.
+// KillIstiod kills istiod with SIGKILL to simulate a crash.
 func (l *Lab) KillIstiod() { l.istiod.kill() }
 
-// Istioctl runs istioctl and returns what it prints; on failure the error
-// holds what it said.
+// Istioctl runs istioctl and returns its standard output. If istioctl fails,
+// the error includes all of its output.
 func (l *Lab) Istioctl(ctx context.Context, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
@@ -119,7 +122,8 @@ func (l *Lab) Istioctl(ctx context.Context, args ...string) (string, error) {
 	return out.String(), nil
 }
 
-// meshRoot waits for istiod's root certificate in a namespace.
+// waitForRootCert waits until istiod has published its root certificate in
+// namespace, and returns the certificate.
 func (l *Lab) waitForRootCert(ctx context.Context, namespace string) (pem []byte, err error) {
 	err = poll(ctx, 30*time.Second, func() error {
 		object, err := l.Kube.CoreV1().ConfigMaps(namespace).Get(ctx, "istio-ca-root-cert", metav1.GetOptions{})

@@ -20,32 +20,39 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/lab/ztun"
 )
 
-// Images that pods of the lab can name. The waypoint's holds a slash because
-// istiod ignores a proxyImage annotation without one.
+// These are the images that pods in the lab can use. The waypoint image name
+// contains a slash because istiod ignores a proxyImage annotation without one.
 const (
 	WaypointImage = "gowaypoint.lab/waypoint:test"
-	// SlowWaypointImage is the same binary in an image that takes seconds to pull.
+	// SlowWaypointImage has the same binary as WaypointImage but takes seconds
+	// to pull.
 	SlowWaypointImage = "gowaypoint.lab/waypoint:slow"
 	HelloV1Image      = "gowaypoint.lab/helloworld:v1"
 	HelloV2Image      = "gowaypoint.lab/helloworld:v2"
 )
 
-// Options of a lab; none are needed for the scenarios of this package.
+// Options configures a lab. The scenarios in this package use the zero value.
 type Options struct {
-	// Images are those that pods can name beside the lab's own.
+	// Images holds the images that pods can use in addition to the lab's
+	// default images.
 	Images map[string]runner.Image
-	// Captured has programs know nothing of the mesh: the connections that those in ambient pods open are taken into it, as a ztunnel does, those of all
-	// pods reach services by address, and the names of services resolve. It needs iptables. With a real ztunnel the first is so in any case.
+	// CaptureTraffic lets pods run programs that are unaware of the mesh.
+	// Connections from ambient pods are redirected into the mesh, all pods can
+	// reach service IPs, and service names resolve through DNS. It requires
+	// iptables. With a real ztunnel, connections from ambient pods are always
+	// redirected.
 	CaptureTraffic bool
-	// Values are settings of the installation, as istioctl's --set takes them.
+	// InstallValues holds installation settings in the format of istioctl's
+	// --set flag.
 	InstallValues []string
-	// Settings are variables of istiod's environment, as NAME=value.
+	// IstiodEnv holds additional environment variables for istiod, as
+	// NAME=value.
 	IstiodEnv []string
 }
 
-// Lab is a running control plane with one node.
+// A Lab is a running Kubernetes and Istio control plane with one node.
 type Lab struct {
-	Kube   *clientset.Clientset // as system:masters
+	Kube   *clientset.Clientset // authenticated as system:masters
 	Runner *runner.Runner
 
 	kubernetes     *kubeControlPlane
@@ -54,20 +61,21 @@ type Lab struct {
 	config         *rest.Config
 	logf           func(string, ...any)
 	stop           context.CancelFunc
-	background     sync.WaitGroup // the pod runner
+	background     sync.WaitGroup // the pod runner, DNS and the mesh watch
 	ztunnels       ztunnelRegistry
 	captureEnabled bool
 	directory      ztun.Directory
 	services       *serviceCache
 }
 
-// Start is [StartWith] without options.
+// Start calls [StartWith] with default options.
 func Start(ctx context.Context, logf func(format string, args ...any)) (*Lab, error) {
 	return StartWith(ctx, Options{}, logf)
 }
 
-// StartWith brings everything up: about 20 seconds on two cores. It has to be
-// called inside [Main], once per process. After an error nothing runs.
+// StartWith starts the lab, which takes about 20 seconds on two cores. It must
+// be called at most once per process, from a test that [Main] runs. If it
+// returns an error, nothing is left running.
 func StartWith(ctx context.Context, options Options, logf func(format string, args ...any)) (lab *Lab, err error) {
 	tools := os.Getenv(envTools)
 	if tools == "" {
@@ -97,7 +105,7 @@ func StartWith(ctx context.Context, options Options, logf func(format string, ar
 	if err != nil {
 		return nil, err
 	}
-	config.QPS, config.Burst = 500, 500 // the API server is ours alone
+	config.QPS, config.Burst = 500, 500 // no other client uses the API server
 	l.config = config
 	l.Kube, err = clientset.NewForConfig(config)
 	if err == nil {
@@ -145,11 +153,12 @@ func StartWith(ctx context.Context, options Options, logf func(format string, ar
 	return l, nil
 }
 
-// Config is how clients reach the API server, as system:masters. The caller may change it.
+// RESTConfig returns a copy of the client configuration for the API server,
+// authenticated as system:masters.
 func (l *Lab) RESTConfig() *rest.Config { return rest.CopyConfig(l.config) }
 
-// Stop ends everything and saves the logs if asked to by
-// GOWAYPOINT_LAB_ARTIFACTS.
+// Stop stops the lab. If GOWAYPOINT_LAB_ARTIFACTS is set, it copies the logs to
+// that directory.
 func (l *Lab) Stop() {
 	l.stop()
 	l.background.Wait()
@@ -168,7 +177,7 @@ func (l *Lab) Stop() {
 	}
 }
 
-// Apply makes objects be as the YAML says (server-side apply).
+// Apply applies the objects in yaml with server-side apply.
 func (l *Lab) Apply(ctx context.Context, yaml string) error {
 	objects, err := parseManifests([]byte(yaml))
 	if err != nil {
@@ -177,7 +186,7 @@ func (l *Lab) Apply(ctx context.Context, yaml string) error {
 	return l.manifests.apply(ctx, objects...)
 }
 
-// Delete takes the objects of the YAML away and waits until they are gone.
+// Delete deletes the objects in yaml and waits until they no longer exist.
 func (l *Lab) Delete(ctx context.Context, yaml string) error {
 	objects, err := parseManifests([]byte(yaml))
 	if err != nil {
@@ -186,10 +195,10 @@ func (l *Lab) Delete(ctx context.Context, yaml string) error {
 	return l.manifests.delete(ctx, objects...)
 }
 
-// IstiodLog returns the end of what istiod has printed.
+// IstiodLog returns the end of istiod's log.
 func (l *Lab) IstiodLog() string { return l.istiod.logTail() }
 
-// PodLog returns what a pod has printed; also of one that is gone.
+// PodLog returns the output of a pod, even if the pod has been deleted.
 func (l *Lab) PodLog(namespace, name string) (string, error) {
 	data, err := os.ReadFile(l.Runner.LogPath(namespace, name))
 	return string(data), err
@@ -202,17 +211,18 @@ func defaultImages() map[string]runner.Image {
 			Entrypoint: []string{"/helloworld"}, Env: []string{"SERVICE_VERSION=" + version},
 		}
 	}
-	agent := "/usr/local/bin/pilot-agent" // the name is part of the contract
+	agent := "/usr/local/bin/pilot-agent" // Istio expects this path
 	return map[string]runner.Image{
 		HelloV1Image: hello("v1"), HelloV2Image: hello("v2"),
-		// The images of docs/getting-started/kubernetes.md.
+		// These images are used in docs/getting-started/kubernetes.md.
 		"mccutchen/go-httpbin:2.18.3": {
 			Files: hello("").Files, Entrypoint: hello("").Entrypoint, Env: []string{"PORT=8080"},
 		},
 		"curlimages/curl:8.17.0": hello(""),
 		"gowaypoint/waypoint:0.1.0": {
-			Files:      map[string]string{agent: filepath.Join(programsDir, "waypoint")},
-			Entrypoint: []string{agent}, PullTime: 2 * time.Second, // The guide must wait for the pod.
+			Files: map[string]string{agent: filepath.Join(programsDir, "waypoint")},
+			// The guide must wait for the pod.
+			Entrypoint: []string{agent}, PullTime: 2 * time.Second,
 		},
 		SlowWaypointImage: {
 			Files:      map[string]string{agent: filepath.Join(programsDir, "waypoint")},
@@ -225,12 +235,14 @@ func defaultImages() map[string]runner.Image {
 	}
 }
 
-// hosts stands in for DNS: istiod is the only name that pods look up.
+// hostsFileEntries returns the /etc/hosts line that replaces DNS. Pods look up
+// only istiod's name.
 func hostsFileEntries() string {
 	return fmt.Sprintf("%s istiod.istio-system.svc istiod.istio-system.svc.cluster.local istiod.istio-system\n", nodeIP)
 }
 
-// copyFiles copies the files, not the folders, of one folder to another.
+// copyFiles copies the files in the directory from to the directory to. It does
+// not copy subdirectories.
 func copyFiles(from, to string, mode os.FileMode) error {
 	files, err := filepath.Glob(filepath.Join(from, "*"))
 	if err != nil {

@@ -11,8 +11,9 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(Main(m)) }
 
-// TestWaypoint is one story told in steps. The first ones build the mesh, and
-// nothing can be told without them; the others leave it as they found it.
+// TestWaypoint runs a sequence of steps against one lab. The first steps build
+// the mesh, and the test stops if one of them fails. Each later step leaves the
+// mesh as it found it.
 func TestWaypoint(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), 25*time.Minute)
 	defer cancel()

@@ -12,12 +12,13 @@ import (
 	"time"
 )
 
-// calm is the load of steps in which the machine has other things to do.
+// lightLoadRate is the request rate, per second, for steps in which the machine
+// has other work to do.
 const lightLoadRate = 300
 
-// load is GET requests that go on while something else happens, at a steady
-// rate: most of them over connections that are kept, each eighth worker with a
-// tunnel for every request. Every one of them has to succeed.
+// A backgroundLoad sends GET requests at a steady rate while a step does
+// something else. Most workers reuse their connections, and every eighth opens
+// a tunnel per request. Every request must succeed.
 type backgroundLoad struct {
 	stop    context.CancelFunc
 	workers sync.WaitGroup
@@ -27,15 +28,16 @@ type backgroundLoad struct {
 
 	mu       sync.Mutex
 	sent     int
-	skipped  int // due, and nobody was free to send it
+	skipped  int // requests due while no worker was free
 	slowest  time.Duration
 	failures []string
 }
 
-// loadWorkers bounds the requests in flight, to fewer than a connection's streams.
+// loadWorkers limits the in-flight requests to fewer than one connection's
+// maximum number of streams.
 const loadWorkers = 48
 
-// startLoad sends rate requests each second.
+// startLoad starts sending rate requests per second to /hello at vip.
 func startLoad(t *testing.T, from MeshClient, vip string, rate int) *backgroundLoad {
 	return startLoadOnPath(t, from, vip, "/hello", rate)
 }
@@ -43,13 +45,15 @@ func startLoad(t *testing.T, from MeshClient, vip string, rate int) *backgroundL
 func startLoadOnPath(t *testing.T, from MeshClient, vip, path string, rate int) *backgroundLoad {
 	ctx, stop := context.WithCancel(context.Background())
 	l := &backgroundLoad{stop: stop, path: path, rate: rate, began: time.Now()}
-	t.Cleanup(func() { // also when the step has failed half-way
+	t.Cleanup(func() { // also runs if the step fails midway
 		stop()
 		l.workers.Wait()
 	})
 	due := make(chan struct{}, loadWorkers)
 	l.workers.Go(func() { l.schedule(ctx, due) })
-	// A connection that is used rarely may say nothing while a waypoint drains, and get a request just before that ends. Nobody can save it.
+	// Reuse connections only at high rates. A rarely used connection may be
+	// idle while a waypoint drains and then send a request just before the
+	// waypoint exits. No proxy can prevent that request from failing.
 	kept := rate > loadWorkers
 	for i := range loadWorkers {
 		client := from.HTTP(vip, kept && i%8 != 0)
@@ -63,8 +67,9 @@ func startLoadOnPath(t *testing.T, from MeshClient, vip, path string, rate int) 
 	return l
 }
 
-// clock says when a request is due, until ctx ends. What is late is not made
-// up for: the machine is too slow for this rate then, and check says so.
+// schedule signals on due whenever a request is due, until ctx is done. If no
+// worker is free, the request is skipped rather than sent later. The machine is
+// then too slow for the rate, which stopAndCheck reports.
 func (l *backgroundLoad) schedule(ctx context.Context, due chan<- struct{}) {
 	defer close(due)
 	tick := time.NewTicker(5 * time.Millisecond)
@@ -100,9 +105,9 @@ func (l *backgroundLoad) sendOne(client *http.Client) {
 	}
 }
 
-// check ends the load and fails the test if a single request has failed, or if
-// the machine could not send as much as a quarter of what was asked for: then
-// nothing has been shown.
+// stopAndCheck stops the load and fails the test if any request failed. It also
+// fails the test if the achieved rate was below a quarter of the target,
+// because the result is then not meaningful.
 func (l *backgroundLoad) stopAndCheck(t *testing.T) {
 	t.Helper()
 	l.stop()

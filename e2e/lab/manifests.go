@@ -23,7 +23,7 @@ import (
 	"k8s.io/client-go/restmapper"
 )
 
-// manifests applies and deletes YAML, as kubectl does.
+// A manifestClient applies and deletes Kubernetes objects, like kubectl.
 type manifestClient struct {
 	client dynamic.Interface
 	mapper *restmapper.DeferredDiscoveryRESTMapper
@@ -43,7 +43,7 @@ func newManifestClient(config *rest.Config) (*manifestClient, error) {
 	}, nil
 }
 
-// parse splits a YAML stream into objects; empty documents are left out.
+// parseManifests decodes a YAML stream into objects and skips empty documents.
 func parseManifests(text []byte) ([]*unstructured.Unstructured, error) {
 	var objects []*unstructured.Unstructured
 	decoder := utilyaml.NewYAMLOrJSONDecoder(bytes.NewReader(text), 4096)
@@ -62,8 +62,8 @@ func parseManifests(text []byte) ([]*unstructured.Unstructured, error) {
 	}
 }
 
-// resource finds the API of an object. A kind that has just been defined takes
-// the API server a moment to serve.
+// resource returns the API client for the kind of o. It retries, because the
+// API server takes a moment to serve a newly defined kind.
 func (m *manifestClient) resource(
 	ctx context.Context, o *unstructured.Unstructured,
 ) (dynamic.ResourceInterface, error) {
@@ -87,7 +87,7 @@ func (m *manifestClient) resource(
 	return m.client.Resource(mapping.Resource).Namespace(namespace), nil
 }
 
-// apply makes the objects be as they are written (server-side apply).
+// apply applies objects with server-side apply.
 func (m *manifestClient) apply(ctx context.Context, objects ...*unstructured.Unstructured) error {
 	for _, o := range objects {
 		resource, err := m.resource(ctx, o)
@@ -104,7 +104,7 @@ func (m *manifestClient) apply(ctx context.Context, objects ...*unstructured.Uns
 	return nil
 }
 
-// delete takes the objects away and waits until they are gone.
+// delete deletes objects and waits until they no longer exist.
 func (m *manifestClient) delete(ctx context.Context, objects ...*unstructured.Unstructured) error {
 	for _, o := range objects {
 		resource, err := m.resource(ctx, o)
@@ -126,7 +126,7 @@ func (m *manifestClient) delete(ctx context.Context, objects ...*unstructured.Un
 	return nil
 }
 
-// crds reads the definitions that build.sh has put beside the tools.
+// readCRDs reads the CRDs that build.sh stored in the tools directory.
 func readCRDs(tools string) ([]*unstructured.Unstructured, error) {
 	files, err := filepath.Glob(filepath.Join(tools, "crds", "*.yaml"))
 	if err != nil {
@@ -144,8 +144,8 @@ func readCRDs(tools string) ([]*unstructured.Unstructured, error) {
 			return nil, fmt.Errorf("%s: %w", file, err)
 		}
 		for _, o := range objects {
-			// The same files hold an admission policy that guards
-			// upgrades of the definitions.
+			// The files also contain an admission policy that guards CRD
+			// upgrades. Skip it.
 			if o.GetKind() == "CustomResourceDefinition" {
 				all = append(all, o)
 			}
@@ -154,8 +154,8 @@ func readCRDs(tools string) ([]*unstructured.Unstructured, error) {
 	return all, nil
 }
 
-// poll calls f until it succeeds, ctx ends or the time is over, and returns
-// the last error.
+// poll calls f until it succeeds, ctx is done or limit has elapsed. It returns
+// the last error from f.
 func poll(ctx context.Context, limit time.Duration, f func() error) error {
 	deadline := time.Now().Add(limit)
 	for {

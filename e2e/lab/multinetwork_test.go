@@ -22,7 +22,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/lab/ztun"
 )
 
-// The gateway into the other network is a pod there, and an object by which this side knows it.
+// The gateway to the remote network consists of a pod in that network and a
+// Gateway object that announces the pod to the local network.
 const (
 	remoteNetwork     = "far"
 	remoteGatewayYAML = `
@@ -40,8 +41,10 @@ spec:
 `
 )
 
-// spansNetworks gives the service a pod in another network, into which only a gateway leads: HBONE in HBONE. Requests go to both, or to the one
-// that is ready, and policy goes by the client, which the pod there never sees.
+// testMultiNetworkService adds a pod in a remote network to the service. That
+// pod is reachable only through a gateway, with HBONE nested in HBONE. The step
+// verifies that requests reach the ready pods of both networks, and that policy
+// applies to the client's identity although the remote pod never sees it.
 func (s *scenario) testMultiNetworkService(ctx context.Context, t *testing.T) {
 	restart := func(settings ...string) {
 		s.KillIstiod()
@@ -51,7 +54,7 @@ func (s *scenario) testMultiNetworkService(ctx context.Context, t *testing.T) {
 	}
 	restart("AMBIENT_ENABLE_MULTI_NETWORK=true")
 	t.Cleanup(func() { restart() })
-	s.setGlobalLabel(ctx, t, `"true"`) // known to the other network
+	s.setGlobalLabel(ctx, t, `"true"`) // export the service to the remote network
 	t.Cleanup(func() { s.setGlobalLabel(ctx, t, "null") })
 
 	inRemoteNetwork := func(yaml string) string {
@@ -73,7 +76,7 @@ func (s *scenario) testMultiNetworkService(ctx context.Context, t *testing.T) {
 	})].Name
 	s.setPodInService(ctx, t, localV2, false)
 	t.Cleanup(func() { s.setPodInService(ctx, t, localV2, true) })
-	s.waitVersions(t, "v1", "v2") // v2 is there now
+	s.waitVersions(t, "v1", "v2") // v2 now runs only in the remote network
 	s.setPodInService(ctx, t, localV1, false)
 	s.waitVersions(t, "v2")
 
@@ -103,7 +106,9 @@ func (s *scenario) testMultiNetworkService(ctx context.Context, t *testing.T) {
 	s.waitVersions(t, "v1", "v2")
 }
 
-// leads makes the pod the gateway into the other network: what names a service there is joined to the HBONE port of the one pod that it has.
+// startEastWestGateway turns gatewayPod into the gateway to the remote network.
+// The gateway relays a CONNECT for a service to the HBONE port of pod, the IP
+// of the only remote backend.
 func (s *scenario) startEastWestGateway(
 	ctx context.Context, t *testing.T, gatewayPod corev1.Pod, pod string,
 ) *ztun.Server {
@@ -139,7 +144,8 @@ func (s *scenario) startEastWestGateway(
 	return server
 }
 
-// global sets the label of helloworld that makes it known in all networks.
+// setGlobalLabel sets the istio.io/global label of the helloworld Service,
+// which exports it to all networks, to the JSON value given.
 func (s *scenario) setGlobalLabel(ctx context.Context, t *testing.T, value string) {
 	t.Helper()
 	patch := fmt.Appendf(nil, `{"metadata":{"labels":{"istio.io/global":%s}}}`, value)
@@ -149,7 +155,8 @@ func (s *scenario) setGlobalLabel(ctx context.Context, t *testing.T, value strin
 	}
 }
 
-// unreachable takes away the waypoint's own way to an address.
+// blockWaypointRoute makes ip unreachable from the waypoint's network
+// namespace.
 func (s *scenario) blockWaypointRoute(ctx context.Context, t *testing.T, ip string) {
 	t.Helper()
 	sandbox, err := s.Runner.Sandbox(testNamespace, s.waitReady(ctx, t, waypointPodSelector, 1)[0].Name)

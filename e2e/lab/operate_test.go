@@ -19,7 +19,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/chart"
 )
 
-// viewerYAML is a user who may list pods, but not forward their ports.
+// viewerYAML defines a user that may list pods but not forward their ports.
 const viewerYAML = `
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -33,15 +33,15 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: viewer}
 subjects: [{kind: User, name: viewer}]
 `
 
-// operator runs commands against the namespace "store".
+// A commandRunner runs waypoint commands against the namespace "store".
 type commandRunner struct {
 	*scenario
 	tunnels MeshClient
 	vip     string
 }
 
-// run runs a shell command, and checks its exit code and that its output
-// contains each of the texts.
+// run runs a shell command and returns its output. It checks the exit code and
+// that the output contains each of texts.
 func (o *commandRunner) run(ctx context.Context, t *testing.T, command, exitCode string, texts ...string) string {
 	t.Helper()
 	began := time.Now()
@@ -115,8 +115,9 @@ func (o *commandRunner) testStatusCommand(ctx context.Context, t *testing.T) {
 		"existing Gateways: waypoint")
 }
 
-// background starts a command that runs until it is stopped. It returns a
-// function that waits for a pattern in the output, and one that stops it.
+// startBackground starts a waypoint subcommand that runs until it is stopped.
+// It returns a function that waits for a pattern in the output, and a function
+// that stops the command.
 func (o *commandRunner) startBackground(
 	ctx context.Context, t *testing.T, name, args string,
 ) (func(string) []string, func()) {
@@ -155,7 +156,9 @@ func (o *commandRunner) testCommandsCoverAllReplicas(ctx context.Context, t *tes
 		stopTop()
 		stopTap()
 		stopDashboard()
-		eventually(t, 10*time.Second, func() error { // The lab has its own process namespace.
+		// The lab has a separate PID namespace, so /proc lists only its
+		// processes.
+		eventually(t, 10*time.Second, func() error {
 			_, err := o.Shell(ctx, `! grep -qsa 'port-forwar[d]\|watch-event[s]' /proc/[0-9]*/cmdline`)
 			return err
 		})
@@ -164,8 +167,8 @@ func (o *commandRunner) testCommandsCoverAllReplicas(ctx context.Context, t *tes
 	awaitTap("2 of 2 replicas")
 	dashboard := awaitDashboard(`http://\S+`)[0]
 
-	// Each connection goes to a random replica. The second batch goes to two new
-	// pods, and the totals must keep the requests of the old ones.
+	// Each connection goes to a random replica. The second batch goes to two
+	// new pods, and the totals must keep the requests of the old ones.
 	const batch = 30
 	for i, path := range []string{"/before", "/after"} {
 		if i > 0 {
@@ -203,7 +206,8 @@ func (o *commandRunner) testCommandsCoverAllReplicas(ctx context.Context, t *tes
 }
 
 func readOutput(command string) string {
-	out, _ := os.ReadFile(filepath.Join(stateDir, command+".out")) // The shell may not have created it yet.
+	// The shell may not have created it yet.
+	out, _ := os.ReadFile(filepath.Join(stateDir, command+".out"))
 	return string(out)
 }
 
@@ -221,8 +225,8 @@ func httpGet(t *testing.T, url string) string {
 	return string(body)
 }
 
-// countDenied adds up the denied requests in a sequence of JSON objects from
-// top or /top.
+// countDenied returns the total of denied requests in a sequence of JSON
+// objects from "waypoint top" or /top.
 func countDenied(text string) (denied int) {
 	for decoder := json.NewDecoder(strings.NewReader(text)); ; {
 		var window struct{ Routes []struct{ Denied int } }
@@ -237,7 +241,8 @@ func countDenied(text string) (denied int) {
 
 func (o *commandRunner) testApplyAndCanary(ctx context.Context, t *testing.T) {
 	const flags = " --service-account default -n store --yes"
-	load := startLoad(t, o.tunnels, o.vip, 40) // At this rate, each request opens a connection.
+	// At this rate, each request opens a connection.
+	load := startLoad(t, o.tunnels, o.vip, 40)
 	const missing = " --image gowaypoint.lab/waypoint:missing"
 	o.run(ctx, t, "waypoint apply --timeout 1ms"+missing+flags, "255", "is not ready")
 	o.run(ctx, t, "until kubectl get pods -n store | grep ImagePullBackOff; do sleep 0.2; done", "0")
@@ -252,7 +257,8 @@ func (o *commandRunner) testApplyAndCanary(ctx context.Context, t *testing.T) {
 	o.run(ctx, t, "waypoint apply --image "+SlowWaypointImage+flags, "0", "ContainerCreating", "is ready", "labeled")
 	o.run(ctx, t, "waypoint status -n store default-waypoint", "0", "Service store uses the waypoint")
 
-	// The old pod keeps serving when an upgrade fails, but status must not pass.
+	// The old pod keeps serving when an upgrade fails, but status must not
+	// pass.
 	o.run(ctx, t, "waypoint apply --timeout 1ms"+missing+flags, "255", "is not ready")
 	o.run(ctx, t, "until kubectl get pods -n store | grep ImagePullBackOff; do sleep 0.2; done", "0")
 	o.run(ctx, t, "waypoint status -n store default-waypoint", "1", "ready pods: 1 of 1",

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// process is a part of the control plane that runs; what it prints goes to a
+// A process is a running control plane component whose output goes to a log
 // file.
 type process struct {
 	name    string
@@ -20,10 +20,11 @@ type process struct {
 	done    chan struct{}
 }
 
-// logs is where all processes of the control plane write.
+// logDir holds the logs of all control plane processes.
 var logDir = filepath.Join(stateDir, "logs")
 
-// start runs a program. Its log is continued when it is started again.
+// startProcess starts cmd and appends its output to the log file for name, so
+// that the log survives restarts.
 func startProcess(name string, cmd *exec.Cmd) (*process, error) {
 	p := &process{name: name, logFile: filepath.Join(logDir, name+".log"), cmd: cmd, done: make(chan struct{})}
 	if err := os.MkdirAll(logDir, 0o755); err != nil {
@@ -35,28 +36,29 @@ func startProcess(name string, cmd *exec.Cmd) (*process, error) {
 	}
 	cmd.Stdout, cmd.Stderr = out, out
 	err = cmd.Start()
-	if closeErr := out.Close(); err == nil { // the process has its own copy
+	if closeErr := out.Close(); err == nil { // the child has a copy of the descriptor
 		err = closeErr
 	}
 	if err != nil {
 		return nil, fmt.Errorf("starting %s: %w", name, err)
 	}
 	go func() {
-		_ = cmd.Wait() // that it has ended is all that matters
+		_ = cmd.Wait() // the exit status is irrelevant
 		close(p.done)
 	}()
 	return p, nil
 }
 
-// kill ends it without warning and waits until it is gone.
+// kill sends SIGKILL and waits for the process to exit.
 func (p *process) kill() {
-	_ = p.cmd.Process.Kill() // it may have ended
+	_ = p.cmd.Process.Kill() // the process may have exited
 	<-p.done
 }
 
-// stop asks it to end, and insists after a while.
+// stop sends SIGTERM, and kills the process if it has not exited after five
+// seconds.
 func (p *process) stop() {
-	_ = p.cmd.Process.Signal(syscall.SIGTERM) // it may have ended
+	_ = p.cmd.Process.Signal(syscall.SIGTERM) // the process may have exited
 	select {
 	case <-p.done:
 	case <-time.After(5 * time.Second):
@@ -64,7 +66,8 @@ func (p *process) stop() {
 	}
 }
 
-// waitHTTP waits until url answers 200.
+// waitHTTP waits up to limit until url responds with 200. It fails early if the
+// process exits.
 func (p *process) waitHTTP(client *http.Client, url string, limit time.Duration) error {
 	deadline := time.Now().Add(limit)
 	for {
@@ -97,7 +100,7 @@ func checkHTTPOK(client *http.Client, url string) error {
 	return nil
 }
 
-// tail returns the last lines of the log.
+// logTail returns the last 3000 bytes of the process's log.
 func (p *process) logTail() string { return readFileTail(p.logFile, 3000) }
 
 func readFileTail(file string, n int) string {

@@ -20,14 +20,14 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Steps with what is not plain HTTP/1.1 request and answer.
+// This file has the steps for protocols other than plain HTTP/1.1.
 
 func (s *scenario) testWebSocket(ctx context.Context, t *testing.T) {
 	conn, err := s.clientTunnels.Connect(ctx, s.httpVIP)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer func() { _ = conn.Close() }() // the step is over
+	defer func() { _ = conn.Close() }() // best-effort cleanup
 	config, err := websocket.NewConfig("ws://helloworld.default.svc.cluster.local:5000/websocket", "http://client.test")
 	if err != nil {
 		t.Fatal(err)
@@ -56,7 +56,7 @@ func (s *scenario) testGRPC(ctx context.Context, t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer func() { _ = conn.Close() }() // the step is over
+	defer func() { _ = conn.Close() }() // best-effort cleanup
 	client := healthv1.NewHealthClient(conn)
 	call := func() error {
 		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
@@ -74,12 +74,12 @@ func (s *scenario) testGRPC(ctx context.Context, t *testing.T) {
 	defer stop()
 	stream, err := client.Watch(watching, &healthv1.HealthCheckRequest{})
 	if err == nil {
-		_, err = stream.Recv() // the first message of a stream that stays open
+		_, err = stream.Recv() // first message of a long-lived stream
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.applyForStep(ctx, t, getOnlyPolicy) // gRPC is POST
+	s.applyForStep(ctx, t, getOnlyPolicy) // gRPC uses POST
 	eventually(t, 30*time.Second, func() error {
 		if err := call(); status.Code(err) != codes.PermissionDenied ||
 			status.Convert(err).Message() != "RBAC: access denied" {
@@ -91,8 +91,9 @@ func (s *scenario) testGRPC(ctx context.Context, t *testing.T) {
 	eventually(t, 30*time.Second, call)
 }
 
-// echoesTCP opens connections before and after a policy that allows one
-// principal, and expects the other one's to be closed by it.
+// testTCP opens TCP connections from two principals and then applies a policy
+// that allows only one of them. It verifies that the other principal's
+// connection is closed and that it cannot open a new one.
 func (s *scenario) testTCP(ctx context.Context, t *testing.T) {
 	other, err := s.ClientViaWaypoint(ctx, testNamespace, s.otherPod, waypointName)
 	if err != nil {
@@ -139,7 +140,7 @@ func (s *scenario) testTCP(ctx context.Context, t *testing.T) {
 	open(other)
 }
 
-// echo sends a line and waits for it to come back, for a while.
+// checkEcho sends a line on conn and waits up to ten seconds for the echo.
 func checkEcho(conn net.Conn) error {
 	tooLong := time.AfterFunc(10*time.Second, func() { _ = conn.Close() })
 	defer tooLong.Stop()

@@ -18,20 +18,24 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// methods are those that the GET-only policy is tried with: GET, and what it forbids.
+// testedMethods lists the methods that are sent against the GET-only policy:
+// first GET, then methods that the policy denies.
 var testedMethods = []string{http.MethodGet, http.MethodPost, http.MethodPut, http.MethodDelete, http.MethodHead}
 
-// scenario is what the steps hand on to each other.
+// A scenario holds the state that the steps of TestWaypoint share.
 type scenario struct {
 	*Lab
-	helloPods           []corev1.Pod // v1 and v2
-	clientPod, otherPod string       // pods to send from, each with a service account of its name
-	httpVIP             string       // of helloworld, with the HTTP port
-	tcpVIP, grpcVIP     string       // of helloworld, with its other ports
-	clientTunnels       MeshClient   // from client through the waypoint
+	helloPods []corev1.Pod // helloworld v1 and v2
+	// clientPod and otherPod name the pods that send requests. Their service
+	// accounts are "client" and "other".
+	clientPod, otherPod string
+	httpVIP             string     // helloworld's VIP and HTTP port
+	tcpVIP, grpcVIP     string     // helloworld's VIP and other ports
+	clientTunnels       MeshClient // from clientPod through the waypoint
 }
 
-// deployment writes a Deployment of one replica with a service account of its own.
+// deploymentYAML returns a Deployment with one replica and a dedicated service
+// account.
 func deploymentYAML(name, app, version, image string, args ...string) string {
 	probe := "readinessProbe: {httpGet: {path: /hello, port: 5000}, periodSeconds: 1}"
 	if len(args) > 0 {
@@ -61,7 +65,7 @@ spec:
 `, name, app, version, image, strings.Join(args, ", "), probe)
 }
 
-// policyYAML writes an ALLOW policy with one rule.
+// policyYAML returns an ALLOW policy with one rule.
 func policyYAML(name, target, rule string) string {
 	return fmt.Sprintf(`
 apiVersion: security.istio.io/v1
@@ -74,7 +78,7 @@ spec:
 `, name, target, rule)
 }
 
-// getOnly is the policy that most steps try.
+// getOnlyPolicy allows only GET requests to helloworld. Most steps use it.
 var getOnlyPolicy = policyYAML("get-only", "{kind: Service, group: '', name: helloworld}", getRule)
 
 const getRule = `{to: [{operation: {methods: [GET]}}]}`
@@ -86,8 +90,8 @@ func (s *scenario) apply(ctx context.Context, t *testing.T, yaml string) {
 	}
 }
 
-// applyForNow applies YAML that is gone when the step is over, if it has not
-// been removed before.
+// applyForStep applies yaml and deletes its objects when the step ends, if they
+// still exist.
 func (s *scenario) applyForStep(ctx context.Context, t *testing.T, yaml string) {
 	t.Helper()
 	t.Cleanup(func() { s.remove(ctx, t, yaml) })
@@ -101,7 +105,7 @@ func (s *scenario) remove(ctx context.Context, t *testing.T, yaml string) {
 	}
 }
 
-// eventually repeats f until it succeeds.
+// eventually calls f until it succeeds, and fails the test after limit.
 func eventually(t *testing.T, limit time.Duration, f func() error) {
 	t.Helper()
 	if err := poll(context.Background(), limit, f); err != nil {
@@ -118,7 +122,8 @@ func (s *scenario) waitReady(ctx context.Context, t *testing.T, selector string,
 	return pods
 }
 
-// waitReplaced waits until the one ready waypoint pod is another than old.
+// waitReplaced waits until there is exactly one waypoint pod, which is ready
+// and is not the pod named old.
 func (s *scenario) waitReplaced(ctx context.Context, t *testing.T, old string) {
 	t.Helper()
 	eventually(t, 2*time.Minute, func() error {
@@ -130,7 +135,8 @@ func (s *scenario) waitReplaced(ctx context.Context, t *testing.T, old string) {
 	})
 }
 
-// connect opens the tunnels that most steps use.
+// connect creates s.clientTunnels and waits until a request through the
+// waypoint succeeds.
 func (s *scenario) connect(ctx context.Context, t *testing.T) {
 	t.Helper()
 	var err error
@@ -159,7 +165,8 @@ func objectRef(kind, name string) *unstructured.Unstructured {
 	}}
 }
 
-// condition is nil if the condition of the object is True.
+// checkCondition returns an error unless the given status condition of the
+// object is True.
 func (s *scenario) checkCondition(ctx context.Context, kind, name, condition string) error {
 	resource, err := s.manifests.resource(ctx, objectRef(kind, name))
 	if err != nil {
@@ -181,10 +188,10 @@ func (s *scenario) checkCondition(ctx context.Context, kind, name, condition str
 	return fmt.Errorf("%s %s is not %s: %v", kind, name, condition, conditions)
 }
 
-// answer is what came back for a request.
+// A helloResponse is the result of one request to helloworld.
 type helloResponse struct {
 	status     int
-	version    string // of helloworld, if it answered
+	version    string // helloworld's version, if it responded
 	body       string
 	connReused bool // the connection had been used before
 	err        error
@@ -197,8 +204,9 @@ func (a helloResponse) String() string {
 	return fmt.Sprintf("%d %q", a.status, a.body)
 }
 
-// send makes one request to helloworld; its URL names the service as a client
-// in the mesh would. Headers are names and values in turn.
+// sendHello sends one request for /hello. The URL names the helloworld Service
+// as a client in the mesh would. The headers argument holds alternating names
+// and values.
 func sendHello(client *http.Client, method string, headers ...string) helloResponse {
 	return sendTo(client, method, "/hello", headers...)
 }
@@ -220,7 +228,7 @@ func sendTo(client *http.Client, method, path string, headers ...string) helloRe
 		return helloResponse{err: err}
 	}
 	body, err := io.ReadAll(response.Body)
-	_ = response.Body.Close() // read, or broken, to its end
+	_ = response.Body.Close() // the body was read or aborted
 	a := helloResponse{status: response.StatusCode, body: string(body), connReused: kept, err: err}
 	if rest, ok := strings.CutPrefix(a.body, "Hello version: "); ok {
 		a.version, _, _ = strings.Cut(rest, ",")
@@ -237,8 +245,9 @@ func mustSendHello(t *testing.T, client *http.Client, method string) helloRespon
 	return a
 }
 
-// waitStatus repeats a request until it is answered with the status: a change
-// has to travel from the API server over istiod to the waypoint.
+// waitStatus repeats a request until the response has the given status. A
+// change takes time to propagate from the API server through istiod to the
+// waypoint.
 func (s *scenario) waitStatus(t *testing.T, client *http.Client, method string, status int) {
 	t.Helper()
 	eventually(t, 30*time.Second, func() error {
@@ -249,7 +258,8 @@ func (s *scenario) waitStatus(t *testing.T, client *http.Client, method string, 
 	})
 }
 
-// explain shows what the parts have said, after a failure.
+// logDiagnostics logs the pod states and the waypoint and istiod logs after a
+// failure.
 func (s *scenario) logDiagnostics(t *testing.T) {
 	pods, err := s.Kube.CoreV1().Pods(testNamespace).List(context.Background(), metav1.ListOptions{})
 	if err != nil {

@@ -20,15 +20,18 @@ import (
 	"k8s.io/client-go/tools/cache"
 )
 
-// services is what kube-proxy and the cluster's DNS know of services.
+// A serviceCache holds the Services and EndpointSlices that the lab's
+// kube-proxy and DNS server use.
 type serviceCache struct {
 	services corelisters.ServiceLister
 	slices   discoverylisters.EndpointSliceLister
 }
 
-// followServices keeps the services like the API server's, until ctx ends. It returns when they are filled.
+// watchServices returns a cache that stays in sync with the API server until
+// ctx is done. It returns once the cache has been populated.
 func watchServices(ctx context.Context, client clientset.Interface) (*serviceCache, error) {
-	// Package informers would do this, too, but takes over a minute to compile.
+	// Package informers could do this too, but it takes over a minute to
+	// compile.
 	follow := func(group cache.Getter, resource string, kind runtime.Object) cache.SharedIndexInformer {
 		all := cache.NewListWatchFromClient(group, resource, corev1.NamespaceAll, fields.Everything())
 		informer := cache.NewSharedIndexInformer(all, kind, 0,
@@ -47,7 +50,8 @@ func watchServices(ctx context.Context, client clientset.Interface) (*serviceCac
 	}, nil
 }
 
-// behind does what kube-proxy does with an address: one of a service leads to an endpoint, any other to itself.
+// translateAddress maps a service address to a random ready endpoint, like
+// kube-proxy. It returns any other address unchanged.
 func (s *serviceCache) translateAddress(to netip.AddrPort) (netip.AddrPort, error) {
 	all, err := s.services.List(labels.Everything())
 	if err != nil {
@@ -62,7 +66,7 @@ func (s *serviceCache) translateAddress(to netip.AddrPort) (netip.AddrPort, erro
 				continue
 			}
 			if endpoints := s.endpoints(service, port.Name); len(endpoints) > 0 {
-				return endpoints[rand.IntN(len(endpoints))], nil //nolint:gosec // it shares out connections
+				return endpoints[rand.IntN(len(endpoints))], nil // only for load balancing
 			}
 		}
 		return to, fmt.Errorf("service %s/%s has no endpoint for port %d", service.Namespace, service.Name, to.Port())
@@ -70,11 +74,12 @@ func (s *serviceCache) translateAddress(to netip.AddrPort) (netip.AddrPort, erro
 	return to, nil
 }
 
-// endpoints are those of a service's port that are ready. Without a name, it is the only port.
+// endpoints returns the ready endpoints for the named port of service. An empty
+// name selects the service's only port.
 func (s *serviceCache) endpoints(service *corev1.Service, port string) (ready []netip.AddrPort) {
 	slices, _ := s.slices.EndpointSlices(service.Namespace).List(labels.SelectorFromSet(labels.Set{
 		serviceLabel: service.Name,
-	})) // from memory
+	})) // an in-memory list cannot fail
 	for _, slice := range slices {
 		for _, p := range slice.Ports {
 			if p.Name == nil || *p.Name != port || p.Port == nil {
@@ -82,7 +87,8 @@ func (s *serviceCache) endpoints(service *corev1.Service, port string) (ready []
 			}
 			for _, e := range slice.Endpoints {
 				if ip, err := netip.ParseAddr(cmp.Or(e.Addresses...)); err == nil && isEndpointReady(e) {
-					ready = append(ready, netip.AddrPortFrom(ip, uint16(*p.Port))) //nolint:gosec // a port
+					// A port fits in uint16.
+					ready = append(ready, netip.AddrPortFrom(ip, uint16(*p.Port)))
 				}
 			}
 		}
@@ -94,8 +100,9 @@ func isEndpointReady(e discoveryv1.Endpoint) bool {
 	return e.Conditions.Ready == nil || *e.Conditions.Ready
 }
 
-// lookup is the cluster's DNS: the address of SERVICE.NAMESPACE.svc.cluster.local, for a headless service those of its endpoints, and whether there is
-// such a service.
+// lookup resolves SERVICE.NAMESPACE.svc.cluster.local like the cluster's DNS.
+// It returns the cluster IP, or the endpoint IPs of a headless service, and
+// reports whether the service exists.
 func (s *serviceCache) lookup(host string) (addresses []netip.Addr, ok bool) {
 	name, namespace, _ := strings.Cut(strings.TrimSuffix(strings.ToLower(host), ".svc."+trustDomain), ".")
 	service, err := s.services.Services(namespace).Get(name)
@@ -116,11 +123,11 @@ func (s *serviceCache) lookup(host string) (addresses []netip.Addr, ok bool) {
 
 var errNoAddress = errors.New("no such host")
 
-// resolve returns an address of a name.
+// resolve returns one randomly chosen address of host.
 func (s *serviceCache) resolve(host string) (netip.Addr, error) {
 	addresses, _ := s.lookup(host)
 	if len(addresses) == 0 {
 		return netip.Addr{}, fmt.Errorf("%s: %w", host, errNoAddress)
 	}
-	return addresses[rand.IntN(len(addresses))], nil //nolint:gosec // as above
+	return addresses[rand.IntN(len(addresses))], nil // only for load balancing
 }

@@ -70,8 +70,9 @@ func (s *scenario) testDirectHBONE(ctx context.Context, t *testing.T) {
 	}
 }
 
-// looksIntoPods goes the ways that kubectl and istioctl go: API server, then
-// the runner's kubelet API.
+// testKubeletAPI verifies exec, logs and port forwarding. As with kubectl and
+// istioctl, these calls go through the API server to the pod runner's kubelet
+// API.
 func (s *scenario) testKubeletAPI(ctx context.Context, t *testing.T) {
 	pod := s.helloPods[0]
 	version := pod.Labels["version"]
@@ -90,7 +91,8 @@ func (s *scenario) testKubeletAPI(ctx context.Context, t *testing.T) {
 	if err != nil || !strings.Contains(string(logs), "version "+version+" serves") {
 		t.Errorf("logs: %q, %v", logs, err)
 	}
-	// istioctl asks istiod through a forwarded port, that of its mirror pod.
+	// istioctl reaches istiod through a port that is forwarded to istiod's
+	// mirror pod.
 	out, err = s.Istioctl(ctx, "proxy-status")
 	if err != nil {
 		t.Errorf("proxy-status: %v", err)
@@ -155,7 +157,7 @@ func (s *scenario) testAllowedWithoutPolicy(ctx context.Context, t *testing.T) {
 			t.Errorf("%s: %s", method, a)
 		}
 	}
-	// The destination's tunnel ends at the waypoint, not at the client.
+	// The peer of each destination pod must be the waypoint, not the client.
 	for _, pod := range s.helloPods {
 		if peers, err := s.Peers(pod.Status.PodIP); err != nil ||
 			!slices.Contains(peers, SPIFFE(testNamespace, waypointName)) {
@@ -164,11 +166,11 @@ func (s *scenario) testAllowedWithoutPolicy(ctx context.Context, t *testing.T) {
 	}
 }
 
-// reachesPodsThroughWaypoint sends what ztunnel sends for a workload that has a
-// waypoint: CONNECT to the pod's own address.
+// testPodAddressViaWaypoint sends a CONNECT for a pod's own address to the
+// waypoint, as ztunnel does for a workload that has a waypoint.
 func (s *scenario) testPodAddressViaWaypoint(_ context.Context, t *testing.T) {
 	for _, pod := range s.helloPods {
-		for range 3 { // not by luck
+		for range 3 { // repeat to rule out chance
 			a := mustSendHello(t, s.clientTunnels.HTTP(pod.Status.PodIP+":5000", false), http.MethodGet)
 			if a.status != http.StatusOK || a.version != pod.Labels["version"] {
 				t.Errorf("pod %s: %s", pod.Name, a)
@@ -234,7 +236,8 @@ func (s *scenario) testGatewayPolicy(ctx context.Context, t *testing.T) {
 		policyYAML("get-only-gateway", "{kind: Gateway, group: gateway.networking.k8s.io, name: waypoint}", getRule))
 }
 
-// enforcesGetOnly attaches a policy, sees it at work, and takes it away.
+// checkGetOnlyPolicy applies policy, verifies that it allows only GET, and
+// removes it.
 func (s *scenario) checkGetOnlyPolicy(ctx context.Context, t *testing.T, policy string) {
 	pod := s.waitReady(ctx, t, waypointPodSelector, 1)[0].Name
 	old, err := s.PodLog(testNamespace, pod)
@@ -258,7 +261,8 @@ func (s *scenario) checkGetOnlyPolicy(ctx context.Context, t *testing.T, policy 
 		}
 	}
 	s.waitVersions(t, "v1", "v2")
-	// A denial says in the log which policy matched: for an ALLOW set, none.
+	// The log entry of a denied request names the matched policy, which is
+	// "none" if no ALLOW policy matched.
 	eventually(t, 15*time.Second, func() error { // log lines may be flushed late
 		log, err := s.PodLog(testNamespace, pod)
 		if err != nil {

@@ -14,10 +14,12 @@ import (
 	"time"
 )
 
-// Steps in which tools look at the waypoint: istioctl, pilot-agent, Prometheus.
+// This file has the steps in which tools inspect the waypoint: istioctl,
+// pilot-agent and Prometheus.
 
-// isInSync reads istiod's own opinion: every type that the proxy has asked for
-// is answered, and the answer has been accepted.
+// testProxyStatus verifies with istioctl proxy-status that istiod has sent
+// every type that the proxy subscribes to, and that the proxy has acknowledged
+// each.
 func (s *scenario) testProxyStatus(ctx context.Context, t *testing.T) {
 	pod := s.waitReady(ctx, t, waypointPodSelector, 1)[0].Name
 	eventually(t, time.Minute, func() error {
@@ -51,8 +53,9 @@ func (s *scenario) testProxyStatus(ctx context.Context, t *testing.T) {
 	}
 }
 
-// syncRow reads one proxy's line of proxy-status, by column. Columns are
-// separated by two blanks at least.
+// parseProxyStatusRow returns the row of proxy in the output of istioctl
+// proxy-status, keyed by column name. Columns are separated by at least two
+// spaces.
 func parseProxyStatusRow(table, proxy string) (map[string]string, error) {
 	split := func(line string) []string {
 		return slices.DeleteFunc(strings.Split(line, "  "), func(cell string) bool {
@@ -78,8 +81,9 @@ func parseProxyStatusRow(table, proxy string) (map[string]string, error) {
 	return nil, fmt.Errorf("%s is not listed in:\n%s", proxy, table)
 }
 
-// showsItsConfiguration goes the way that all tools take: a forwarded port to
-// the admin port.
+// testProxyConfigCommands runs the istioctl commands that read the proxy's
+// configuration. Like all such tools, they use a port that is forwarded to the
+// admin port.
 func (s *scenario) testProxyConfigCommands(ctx context.Context, t *testing.T) {
 	proxy := s.waitReady(ctx, t, waypointPodSelector, 1)[0].Name + "." + testNamespace
 	for _, c := range []struct{ command, want string }{
@@ -109,7 +113,8 @@ func (s *scenario) testProxyConfigCommands(ctx context.Context, t *testing.T) {
 	}
 }
 
-// showsPolicies lists the policies that the proxy has, by what it shows.
+// testAuthzCheckCommand verifies that istioctl experimental authz check lists a
+// policy from the proxy's configuration dump.
 func (s *scenario) testAuthzCheckCommand(ctx context.Context, t *testing.T) {
 	s.applyForStep(ctx, t, getOnlyPolicy)
 	s.waitStatus(t, s.clientTunnels.HTTP(s.httpVIP, false), http.MethodPost, http.StatusForbidden)
@@ -122,8 +127,9 @@ func (s *scenario) testAuthzCheckCommand(ctx context.Context, t *testing.T) {
 	s.waitStatus(t, s.clientTunnels.HTTP(s.httpVIP, false), http.MethodPost, http.StatusOK)
 }
 
-// honoursAll reads the census: nothing that istiod has sent so far is left
-// without its effect, and no part of it is refused.
+// testAllConfigIsSupported verifies with /census that every field that istiod
+// has sent so far is either supported or harmless, and that no part of the
+// configuration fails closed.
 func (s *scenario) testAllConfigIsSupported(ctx context.Context, t *testing.T) {
 	pod := s.waitReady(ctx, t, waypointPodSelector, 1)[0].Name
 	out, err := s.Exec(ctx, testNamespace, pod, "pilot-agent", "request", "GET", "census?format=json")
@@ -155,7 +161,8 @@ func (s *scenario) testAllConfigIsSupported(ctx context.Context, t *testing.T) {
 	t.Logf("fields by class: %v, notes: %v, settings: %v", census.Counts, census.Notes, census.Settings)
 }
 
-// answersPilotAgentRequest does what runbooks tell people to do.
+// testPilotAgentRequest runs the "pilot-agent request" commands that runbooks
+// recommend.
 func (s *scenario) testPilotAgentRequest(ctx context.Context, t *testing.T) {
 	pod := s.waitReady(ctx, t, waypointPodSelector, 1)[0].Name
 	for path, want := range map[string]string{
@@ -168,9 +175,9 @@ func (s *scenario) testPilotAgentRequest(ctx context.Context, t *testing.T) {
 	}
 }
 
-// countsRequests scrapes the waypoint as Prometheus would, by the annotations
-// of its pod, and looks for what the steps before have sent: with every label
-// that dashboards group by.
+// testIstioMetrics scrapes the waypoint as Prometheus would, using the
+// annotations of its pod. It verifies that the traffic of the earlier steps
+// appears with every label that dashboards group by.
 func (s *scenario) testIstioMetrics(ctx context.Context, t *testing.T) {
 	pod := s.waitReady(ctx, t, waypointPodSelector, 1)[0]
 	url := "http://" + pod.Status.PodIP + ":" + pod.Annotations["prometheus.io/port"] +
@@ -184,7 +191,7 @@ func (s *scenario) testIstioMetrics(ctx context.Context, t *testing.T) {
 		`destination_service="helloworld.default.svc.cluster.local"`, `destination_service_name="helloworld"`,
 		`destination_service_namespace="default"`,
 	}
-	endpoint := []string{ // of what has reached one
+	endpoint := []string{ // for requests that reached an endpoint
 		`destination_workload="helloworld-v1"`, `destination_workload_namespace="default"`,
 		`destination_principal="` + SPIFFE(testNamespace, "helloworld-v1") + `"`,
 		`destination_canonical_service="helloworld"`, `destination_canonical_revision="v1"`,
@@ -197,7 +204,7 @@ func (s *scenario) testIstioMetrics(ctx context.Context, t *testing.T) {
 			return err
 		}
 		text, err := io.ReadAll(resp.Body)
-		_ = resp.Body.Close() // read to its end
+		_ = resp.Body.Close() // the body has been read
 		if err != nil {
 			return err
 		}
@@ -229,14 +236,15 @@ func (s *scenario) testIstioMetrics(ctx context.Context, t *testing.T) {
 	})
 }
 
-// lines picks those that begin with prefix.
+// linesWithPrefix returns the lines of text that start with prefix.
 func linesWithPrefix(text, prefix string) string {
 	return strings.Join(slices.DeleteFunc(strings.Split(text, "\n"), func(l string) bool {
 		return !strings.HasPrefix(l, prefix)
 	}), "\n")
 }
 
-// hasSeries tells whether a scrape has a series with the labels.
+// hasSeries reports whether the scrape in text has a series of the named metric
+// with all of labels.
 func hasSeries(text, name string, labels []string) bool {
 	for _, line := range strings.Split(text, "\n") {
 		if strings.HasPrefix(line, name+"{") &&
@@ -247,7 +255,9 @@ func hasSeries(text, name string, labels []string) bool {
 	return false
 }
 
-// conforms asks the waypoint as a person with a cluster would: with kubectl, port-forward, and certificates that istiod signs for service accounts.
+// testConformanceCommand runs "waypoint conformance" as a user would against a
+// cluster: with kubectl, port forwarding, and service account certificates that
+// istiod signs.
 func (s *scenario) testConformanceCommand(ctx context.Context, t *testing.T) {
 	s.applyForStep(ctx, t, getOnlyPolicy)
 	s.waitStatus(t, s.clientTunnels.HTTP(s.httpVIP, true), http.MethodPost, http.StatusForbidden)
@@ -255,16 +265,20 @@ func (s *scenario) testConformanceCommand(ctx context.Context, t *testing.T) {
 	if err == nil || !strings.Contains(out, "they could have side effects in an application") {
 		t.Errorf("without leave it has to say what it does not send: %v\n%s", err, out)
 	}
-	out, err = s.Shell(ctx, "waypoint conformance -n "+testNamespace+" --send-all --istiod 10.244.0.1:15012") // istiod is no pod here
+	// istiod does not run as a real pod here.
+	out, err = s.Shell(ctx, "waypoint conformance -n "+testNamespace+" --send-all --istiod 10.244.0.1:15012")
 	if err != nil || !strings.Contains(out, "0 decided differently, 0 failed") {
 		t.Errorf("%v\n%s", err, out)
 	}
 	t.Log(out)
 	s.remove(ctx, t, getOnlyPolicy)
-	s.waitStatus(t, s.clientTunnels.HTTP(s.httpVIP, false), http.MethodPost, http.StatusOK) // the next step's requests are not to meet it
+	// The policy must not affect the next step.
+	s.waitStatus(t, s.clientTunnels.HTTP(s.httpVIP, false), http.MethodPost, http.StatusOK)
 }
 
-// teamYAML is somebody who may do in the namespace what an admin may, and has been let use Gateways.
+// teamYAML defines a service account with admin-like permissions in the
+// namespace and permission to use Gateways, and a DENY policy on the
+// namespace's waypoint.
 const teamYAML = `
 apiVersion: v1
 kind: ServiceAccount
@@ -297,7 +311,9 @@ spec:
   rules: [{to: [{operation: {methods: [DELETE]}}]}]
 `
 
-// givesAnAccountItsOwn does what a team does that wants a waypoint for its service account: a share of the traffic first, all of it, and back.
+// testServiceAccountWaypoint follows a team that moves its service account to a
+// dedicated waypoint: first a percentage of the traffic, then all of it, and
+// finally back.
 func (s *scenario) testServiceAccountWaypoint(ctx context.Context, t *testing.T) {
 	s.applyForStep(ctx, t, teamYAML)
 	run := func(line string) string {

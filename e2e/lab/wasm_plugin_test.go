@@ -26,7 +26,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 )
 
-// bookinfo are the services of Istio's sample that the task asks, with helloworld behind them.
+// bookinfoServicesYAML defines the Services of Istio's Bookinfo sample that the
+// Wasm task calls. The helloworld pods back them.
 const bookinfoServicesYAML = `
 apiVersion: v1
 kind: Service
@@ -39,7 +40,8 @@ metadata: {name: reviews, namespace: default}
 spec: {selector: {app: helloworld, serves: hello}, ports: [{name: http, port: 9080, targetPort: 5000}]}
 `
 
-// basicAuth writes the task's WasmPlugin for a waypoint.
+// basicAuthPluginYAML returns the WasmPlugin of Istio's task for the given
+// waypoint.
 func basicAuthPluginYAML(name, waypoint, image, prefix, credentials string) string {
 	return fmt.Sprintf(`
 apiVersion: extensions.istio.io/v1alpha1
@@ -53,12 +55,14 @@ spec:
 `, name, waypoint, image, prefix, credentials)
 }
 
-// runsPlugins does what Istio's task "Extend waypoints with WebAssembly plugins" does, save for its ingress gateway. The image comes from a registry of the lab, and
-// the plugin in it is ours.
+// testWasmPlugins follows Istio's task "Extend waypoints with WebAssembly
+// plugins", except for its ingress gateway. The image is served by a registry
+// in the lab and contains a test plugin from this repository.
 func (s *scenario) testWasmPlugins(ctx context.Context, t *testing.T) {
 	image := s.publishPlugin(t)
 	s.applyForStep(ctx, t, bookinfoServicesYAML)
-	// A ztunnel may learn of a new Service before the waypoint does. A request would then be logged as an error, and a later step reads the logs.
+	// A ztunnel may learn of a new Service before the waypoint does. A request
+	// would then be logged as an error, and a later step checks the logs.
 	s.waitForServiceConfig(ctx, t, "productpage")
 	s.waitForServiceConfig(ctx, t, "reviews")
 	from, err := s.RoutedClient(ctx, testNamespace, s.clientPod)
@@ -104,7 +108,9 @@ func (s *scenario) testWasmPlugins(ctx context.Context, t *testing.T) {
 	run("kubectl annotate gateway " + reviewsWaypoint + " sidecar.istio.io/proxyImage=" + WaypointImage)
 	s.waitReady(ctx, t, "gateway.networking.k8s.io/gateway-name="+reviewsWaypoint, 1)
 	run("kubectl label service reviews istio.io/use-waypoint=" + reviewsWaypoint)
-	s.waitRoutedToWaypoint(ctx, t, "reviews", reviewsWaypoint) // until then requests go to the former waypoint, which logs them as errors
+	// Until then, requests go to the previous waypoint, which logs them as
+	// errors.
+	s.waitRoutedToWaypoint(ctx, t, "reviews", reviewsWaypoint)
 	s.applyForStep(ctx, t, basicAuthPluginYAML("basic-auth-for-service", reviewsWaypoint, image, "/reviews", otherUser))
 	expectStatus("reviews", "/reviews/1", "", http.StatusUnauthorized)
 	expectStatus("reviews", "/reviews/1", otherUser, http.StatusOK)
@@ -115,7 +121,8 @@ func (s *scenario) testWasmPlugins(ctx context.Context, t *testing.T) {
 	expectStatus("reviews", "/reviews/1", "", http.StatusOK)
 }
 
-// waitServed waits until the namespace's waypoint has a chain and endpoints for a Service of bookinfo.
+// waitForServiceConfig waits until the namespace's waypoint has a filter chain
+// and healthy endpoints for the given Bookinfo Service.
 func (s *scenario) waitForServiceConfig(ctx context.Context, t *testing.T, service string) {
 	t.Helper()
 	pod := s.waitReady(ctx, t, waypointPodSelector, 1)[0].Name
@@ -133,7 +140,8 @@ func (s *scenario) waitForServiceConfig(ctx context.Context, t *testing.T, servi
 	}
 }
 
-// waitLed waits until istiod has told ztunnels to send what is for a Service of bookinfo to that waypoint.
+// waitRoutedToWaypoint waits until istiod has configured ztunnels to send the
+// traffic of the given Bookinfo Service to the waypoint named gateway.
 func (s *scenario) waitRoutedToWaypoint(ctx context.Context, t *testing.T, service, gateway string) {
 	t.Helper()
 	vip, err := s.VIP(ctx, testNamespace, service, 9080)
@@ -149,7 +157,8 @@ func (s *scenario) waitRoutedToWaypoint(ctx context.Context, t *testing.T, servi
 	})
 }
 
-// publishesPlugin makes the plugin and a registry that has it, and returns the image's name.
+// publishPlugin builds the plugin, pushes it to a new registry, and returns the
+// image name.
 func (s *scenario) publishPlugin(t *testing.T) string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "plugin.wasm")
@@ -170,7 +179,7 @@ func (s *scenario) publishPlugin(t *testing.T) string {
 	server := &http.Server{
 		Handler: registry.New(registry.Logger(log.New(io.Discard, "", 0))), ReadHeaderTimeout: time.Minute,
 	}
-	go func() { _ = server.Serve(listener) }() // until the end of the step
+	go func() { _ = server.Serve(listener) }() // runs until the step ends
 	t.Cleanup(func() { _ = server.Close() })
 	image := listener.Addr().String() + "/istio-ecosystem/wasm-extensions/basic_auth:1.12.0"
 	ref, err := name.ParseReference(image)

@@ -17,7 +17,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/lab/ztun"
 )
 
-// startZtunnel starts the real ztunnel of a pod.
+// startZtunnel starts a real ztunnel for pod.
 func (l *Lab) startZtunnel(ctx context.Context, pod *corev1.Pod, sandbox *runner.Sandbox) (*ztunnel.Process, error) {
 	root, err := l.waitForRootCert(ctx, pod.Namespace)
 	if err != nil {
@@ -37,10 +37,11 @@ func (l *Lab) startZtunnel(ctx context.Context, pod *corev1.Pod, sandbox *runner
 	})
 }
 
-// ztunnelsFollow returns an error while one of the pods has a real ztunnel that istiod does not know.
+// checkZtunnelsConnected returns an error if the real ztunnel of any of the
+// pods is not connected to istiod.
 func (l *Lab) checkZtunnelsConnected(ctx context.Context, pods ...string) error {
 	if os.Getenv(ztunnel.BinaryEnvVar) == "" {
-		return nil // package ztun asks the API server
+		return nil // package ztun queries the API server
 	}
 	known, err := l.Istioctl(ctx, "proxy-status")
 	if err != nil {
@@ -54,7 +55,8 @@ func (l *Lab) checkZtunnelsConnected(ctx context.Context, pods ...string) error 
 	return nil
 }
 
-// captured is a pod whose connections ztunnel takes.
+// A capturedClient is a [MeshClient] for a pod whose connections a real ztunnel
+// intercepts.
 type capturedClient struct{ sandbox *runner.Sandbox }
 
 func (c capturedClient) Connect(ctx context.Context, authority string) (net.Conn, error) {

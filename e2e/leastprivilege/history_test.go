@@ -13,14 +13,15 @@ import (
 
 const day = 24 * time.Hour
 
-// history builds weeks of samples in the OpenMetrics format.
+// A sampleHistory builds weeks of samples in the OpenMetrics format.
 type sampleHistory struct {
 	strings.Builder
 	now time.Time
 }
 
-// add adds a series that starts at 1 and has a sample every ten minutes. The times
-// are before now.
+// addSeries adds a series that starts at 1 and grows by increment every ten
+// minutes. The from and to arguments are the ages of its first and last
+// samples, relative to h.now.
 func (h *sampleHistory) addSeries(series string, from, to time.Duration, increment int) {
 	for value, age := 1, from; age >= to; value, age = value+increment, age-10*time.Minute {
 		fmt.Fprintf(h, "%s %d %d\n", series, value, h.now.Add(-age).Unix())
@@ -34,7 +35,8 @@ func requestSeries(client, service, pod string, status int) string {
 		service, status, pod)
 }
 
-// connection has the labels that ztunnel uses for an inbound connection.
+// connectionSeries returns a series name with the labels that ztunnel uses for
+// an inbound connection.
 func connectionSeries(event, principal, service, workload, flags string) string {
 	return fmt.Sprintf(
 		`istio_tcp_connections_%s_total{reporter="destination",source_principal=%q,source_workload="client",source_workload_namespace="web",`+
@@ -72,7 +74,8 @@ spec: {schedule: %[2]q, jobTemplate: {spec: {template: {spec: {serviceAccountNam
 `, name, schedule)
 }
 
-// The guide's commands run unchanged against two weeks of history.
+// TestTwoWeeksOfHistory verifies that the guide's commands work unchanged
+// against two weeks of metrics.
 func TestTwoWeeksOfHistory(t *testing.T) {
 	t.Parallel()
 	const web, svc, start = "spiffe://cluster.local/ns/web/sa/", ".shop.svc.cluster.local", 15 * day
@@ -101,7 +104,8 @@ func TestTwoWeeksOfHistory(t *testing.T) {
 	w.write("samples.txt", h.String()+"# EOF\n")
 	testutil.NoError(t,
 		w.try("promtool tsdb create-blocks-from openmetrics --max-block-duration=500h samples.txt data", 0))
-	// The limit is too low for a whole day, so the slices must be split.
+	// The sample limit is too low for a whole day, so the command must split
+	// its query ranges.
 	w.startPrometheus("", "--query.max-samples=600")
 	w.write("mesh/mesh.yaml", namespaceYAML("shop")+serviceYAML("cart")+serviceYAML("orders")+serviceYAML("stock")+
 		serviceYAML("idle")+serviceEntryYAML)

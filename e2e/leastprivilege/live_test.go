@@ -29,7 +29,8 @@ metadata: {name: echo-v1, labels: {app: echo, version: v1}}
 spec: {serviceAccountName: echo}
 `
 
-// startPod starts a waypoint and makes it the only target of Prometheus.
+// startWaypointPod starts a waypoint and makes it the only scrape target of
+// Prometheus.
 func startWaypointPod(t *testing.T, w *workspace, name string) *fake.Mesh {
 	t.Helper()
 	m := fake.Start(t, fake.Options{})
@@ -38,7 +39,7 @@ func startWaypointPod(t *testing.T, w *workspace, name string) *fake.Mesh {
 		Logger: slog.New(slog.DiscardHandler),
 	})
 	testutil.NoError(t, a.Listen())
-	go func() { _ = a.Run(t.Context()) }() // It ends with the test.
+	go func() { _ = a.Run(t.Context()) }() // runs until the test ends
 	t.Cleanup(a.Close)
 	w.write("targets.json",
 		fmt.Sprintf(`[{"targets": [%q], "labels": {"namespace": "default", "pod": %q}}]`, a.StatusAddr(), name))
@@ -49,7 +50,7 @@ func callEcho(t *testing.T, m *fake.Mesh, client string) int {
 	t.Helper()
 	c := m.Client(client).HTTPClient("10.96.0.11:80", false)
 	defer c.CloseIdleConnections()
-	resp, err := c.Get("http://echo-v1/") //nolint:noctx // The client has a timeout.
+	resp, err := c.Get("http://echo-v1/") // the client has a timeout
 	testutil.NoError(t, err)
 	_, err = io.Copy(io.Discard, resp.Body)
 	testutil.NoError(t, err)
@@ -57,8 +58,9 @@ func callEcho(t *testing.T, m *fake.Mesh, client string) int {
 	return resp.StatusCode
 }
 
-// A namespace goes from no policy to enforcement while Prometheus scrapes its
-// waypoint. The periods are seconds instead of days.
+// TestFromNoPolicyToEnforcement takes a namespace from no policy to enforcement
+// while Prometheus scrapes its waypoint. It uses periods of seconds instead of
+// days.
 func TestFromNoPolicyToEnforcement(t *testing.T) {
 	t.Parallel()
 	w := newWorkspace(t)
@@ -89,7 +91,8 @@ func TestFromNoPolicyToEnforcement(t *testing.T) {
 	testutil.NoError(t, w.try(suggest, 0))
 	dryRun := w.read("policies/shop.yaml")
 	m.Istiod.Apply(dryRun)
-	// This mesh has no ztunnel, so only the policy for the waypoint can become ready.
+	// This mesh has no ztunnel, so only the policy for the waypoint can become
+	// ready.
 	fake.Eventually(t, "CANNOT TELL", func() error { return w.try(ready, 2, "CANNOT TELL", "no metrics from ztunnel") })
 	forWaypoint, _, _ := strings.Cut(dryRun, "---\n# Restricts direct access")
 	w.write("policies/shop.yaml", forWaypoint)

@@ -26,15 +26,15 @@ func TestMain(m *testing.M) {
 		s.SetOutputLevel(istiolog.NoneLevel)
 	}
 	code := m.Run()
-	_ = os.Remove(fake.AccessLogPath()) // It may not exist.
+	_ = os.Remove(fake.AccessLogPath()) // the file may not exist
 	os.Exit(code)
 }
 
-// A workspace is a user's directory and a Prometheus server.
+// A workspace is a user's working directory together with a Prometheus server.
 type workspace struct {
 	t             *testing.T
 	dir, binary   string
-	prometheusURL string // URL
+	prometheusURL string
 }
 
 func newWorkspace(t *testing.T) *workspace {
@@ -72,7 +72,8 @@ func (w *workspace) run(command string) (output string, code int) {
 	return string(out), cmd.ProcessState.ExitCode()
 }
 
-// try returns an error unless command has the exit code and prints all of want.
+// try runs command and returns an error unless it exits with code and its
+// output contains every string in want.
 func (w *workspace) try(command string, code int, want ...string) error {
 	w.t.Helper()
 	out, got := w.run(command)
@@ -94,7 +95,8 @@ func (w *workspace) expect(command string, code int, want ...string) {
 	}
 }
 
-// startPrometheus starts a server whose database is the data directory.
+// startPrometheus starts a Prometheus server that uses the workspace's data
+// directory as its database.
 func (w *workspace) startPrometheus(config string, args ...string) {
 	t := w.t
 	t.Helper()
@@ -110,12 +112,12 @@ func (w *workspace) startPrometheus(config string, args ...string) {
 	cmd.Dir, cmd.Stderr = w.dir, &log
 	testutil.NoError(t, cmd.Start())
 	t.Cleanup(func() {
-		if _ = cmd.Wait(); t.Failed() { // The end of the test has killed it.
+		if _ = cmd.Wait(); t.Failed() { // the test's context has killed it
 			t.Logf("the end of Prometheus's log:\n%s", log.Bytes()[max(log.Len()-1000, 0):])
 		}
 	})
 	fake.Eventually(t, "Prometheus is ready", func() error {
-		resp, err := http.Get(w.prometheusURL + "/-/ready") //nolint:noctx // Eventually limits the time.
+		resp, err := http.Get(w.prometheusURL + "/-/ready") // Eventually enforces a timeout
 		if err == nil && resp.Body.Close() == nil && resp.StatusCode != http.StatusOK {
 			err = errors.New(resp.Status)
 		}
@@ -140,7 +142,7 @@ func guideCommands(t *testing.T) (observe, suggest, ready string) {
 	return commands[0], commands[1], commands[2]
 }
 
-// namespace returns a namespace with a waypoint.
+// namespaceYAML returns the manifests of an ambient namespace and its waypoint.
 func namespaceYAML(name string) string {
 	return fmt.Sprintf(`apiVersion: v1
 kind: Namespace

@@ -33,7 +33,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// inTrouble has a service without pods, one that a plugin closes, an authorization service that is not there, and an access log on a disk that is full.
+// failingMeshYAML defines a service without pods, a service that fails closed
+// because of a missing plugin, an unreachable authorization service, and an
+// access log on a full disk.
 const failingMeshYAML = `
 apiVersion: v1
 kind: Service
@@ -81,8 +83,10 @@ spec:
     patch: {operation: MERGE, value: {match: {safe_regex: {regex: "/(("}}}}
 `
 
-// Each alert of the chart fires when what it is about goes wrong and lasts. Waypoints have that trouble and are scraped before and after; Prometheus's own rules are then asked about
-// twelve minutes in which it goes on like that.
+// TestEachAlertFires verifies that each alert of the chart fires when its
+// problem persists. It causes the problems in several waypoints and scrapes
+// them before and after. It then extrapolates those scrapes over twelve minutes
+// and evaluates the rules with Prometheus's rule engine.
 func TestEachAlertFires(t *testing.T) {
 	m := fake.Start(t, fake.Options{Manifests: failingMeshYAML, MeshConfig: `
 extensionProviders:
@@ -90,7 +94,7 @@ extensionProviders:
   envoyExtAuthzHttp: {service: authz.default.svc.cluster.local, port: 9000, timeout: 10s}
 - name: full
   envoyFileAccessLog: {path: /dev/full}`})
-	ca, err := testmesh.NewCA() // another one than the mesh's
+	ca, err := testmesh.NewCA() // not the mesh's CA
 	testutil.NoError(t, err)
 	foreignIdentity, err := ca.Issue("default", "waypoint")
 	testutil.NoError(t, err)
@@ -99,14 +103,16 @@ extensionProviders:
 		foreignIdentity.KeyPEM), withCertificate.SetAnchors(ca.RootPEM)))
 	listen := func(netip.AddrPort) (net.Listener, error) { return net.Listen("tcp", "127.0.0.1:0") }
 	pods := map[string]*waypoint.Server{"main": m.Server}
-	withLowFileLimit(t, func() { pods["without-files"] = newExtraWaypoint(t, m, withCertificate, listen) }) // the others could not connect meanwhile
+	// The limit is brief because the other waypoints cannot connect while it
+	// applies.
+	withLowFileLimit(t, func() { pods["without-files"] = newExtraWaypoint(t, m, withCertificate, listen) })
 	pods["uncertified"] = newExtraWaypoint(t, m, identity.NewStore(identity.StoreOptions{}), listen)
 	pods["without-port"] = newExtraWaypoint(t, m, withCertificate, func(netip.AddrPort) (net.Listener, error) {
 		return nil, errors.New("address already in use")
 	})
 	for _, s := range pods {
 		if s != m.Server {
-			go func() { _ = s.Run(t.Context()) }() // ends with the test
+			go func() { _ = s.Run(t.Context()) }() // runs until the test ends
 		}
 	}
 	fake.Eventually(t, "the waypoint without files listens", func() error {
@@ -123,7 +129,7 @@ extensionProviders:
 	}
 	m.Istiod.Apply(brokenRouteYAML)
 	if c, err := tls.Dial("tcp", m.Server.ListenAddrs()[0].String(), foreignIdentity.TLSConfig("")); err == nil {
-		_, _ = io.ReadAll(c) // it is refused after the handshake
+		_, _ = io.ReadAll(c) // the proxy rejects it after the handshake
 		_ = c.Close()
 	}
 	if c, err := net.Dial("tcp", pods["without-files"].ListenAddrs()[0].String()); err == nil {
@@ -145,13 +151,16 @@ extensionProviders:
 	fake.Eventually(t, "no certificate", func() error {
 		return checkMetricLine(t, pods["uncertified"], `waypoint_problems{problem="certificate"} 1`)
 	})
-	fake.Eventually(t, "the access log has met the full disk", func() error { // it is written once a second
+	// the log is flushed once per second.
+	fake.Eventually(t, "the access log has met the full disk", func() error {
 		if checkMetricLine(t, m.Server, "waypoint_access_log_errors_total 0") == nil {
 			return errors.New("not yet")
 		}
 		return nil
 	})
-	// Four waypoints and an istiod need far more. A share of the present heap would not do: most of it may be garbage, which the limit gets collected.
+	// Four waypoints and an istiod need far more than this limit. A fraction of
+	// the current heap would not work, because most of the heap may be garbage
+	// that the limit causes to be collected.
 	was := debug.SetMemoryLimit(1 << 20)
 	after := scrapeAll(t, pods)
 	debug.SetMemoryLimit(was)
@@ -163,7 +172,8 @@ extensionProviders:
 	}
 }
 
-// another starts a waypoint beside that of the mesh, with the same configuration.
+// newExtraWaypoint creates an additional waypoint with the same configuration
+// as the waypoint of m.
 func newExtraWaypoint(
 	t *testing.T, m *fake.Mesh, store *identity.Store, listen func(netip.AddrPort) (net.Listener, error),
 ) *waypoint.Server {
@@ -176,7 +186,8 @@ func newExtraWaypoint(
 	return s
 }
 
-// withFewFiles calls f while the process may have no more files than it has.
+// withLowFileLimit calls f while the file descriptor limit is too low for the
+// process to open any more files.
 func withLowFileLimit(t *testing.T, f func()) {
 	t.Helper()
 	var limit syscall.Rlimit
@@ -203,7 +214,8 @@ func scrapeText(t *testing.T, s *waypoint.Server) string {
 	return b.String()
 }
 
-// scrapeAll returns the values of all series, with the labels that Prometheus adds.
+// scrapeAll returns the samples of all series of the given pods, with the
+// target labels that Prometheus would add.
 func scrapeAll(t *testing.T, pods map[string]*waypoint.Server) map[string]scrapedSample {
 	t.Helper()
 	all := map[string]scrapedSample{}
@@ -238,7 +250,10 @@ type scrapedSample struct {
 	isCounter bool
 }
 
-// goOn tells which of the chart's alerts fire after twelve minutes: gauges stay as they are, and counters grow on.
+// evaluateAlerts reports, for each of the chart's alerts, whether it fires
+// during twelve simulated minutes. Gauges keep their values from after, and
+// counters keep growing by the difference between before and after at each
+// step.
 func evaluateAlerts(t *testing.T, before, after map[string]scrapedSample) map[string]bool {
 	t.Helper()
 	db, err := tsdb.Open(t.TempDir(), slog.New(slog.DiscardHandler), nil, tsdb.DefaultOptions(), nil)
@@ -266,7 +281,7 @@ func evaluateAlerts(t *testing.T, before, after map[string]scrapedSample) map[st
 			v := s.value
 			if s.isCounter {
 				v += float64(step) * (s.value - before[key].value)
-			} else if strings.Contains(key, "_behind_seconds") { // an age
+			} else if strings.Contains(key, "_behind_seconds") { // an age keeps growing with time
 				v += (time.Duration(step) * interval).Seconds()
 			}
 			_, err := app.Append(storage.SeriesRef(0), s.labels, at.UnixMilli(), v)

@@ -15,17 +15,21 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// onlyInTrouble are metrics of the alerts that a healthy waypoint has no series of.
+// absentWhenHealthy maps the metrics that alerts use, but for which a healthy
+// waypoint has no series, to the reason.
 var absentWhenHealthy = map[string]string{
 	"waypoint_config_behind_seconds": "one for each part that is behind",
 	"waypoint_memory_limit_bytes":    "the test's process has no memory limit",
 }
 
-// firesHere are alerts about what the traffic of this test does.
-var expectedFiringAlerts = map[string]bool{"WaypointEndpointsFail": true} // a pod that refuses connections
+// expectedFiringAlerts lists the alerts that this test's traffic triggers. One
+// pod gives "connection refused".
+var expectedFiringAlerts = map[string]bool{"WaypointEndpointsFail": true}
 
-// Prometheus takes the rules of charts/waypoint/alerts.yaml. Each metric and label in them is there, none of them fires while all is well, and the page for
-// operators has a line about each.
+// TestAlertRulesMatchMetrics verifies that Prometheus accepts the rules in
+// charts/waypoint/alerts.yaml, that every metric and label that they use
+// exists, that no unexpected alert fires, and that docs/guides/alerts.md
+// mentions each alert.
 func TestAlertRulesMatchMetrics(t *testing.T) {
 	const script = "testdata/traffic.txt"
 	m := fake.RunFixture(t, script)

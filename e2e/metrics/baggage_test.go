@@ -13,8 +13,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// With AMBIENT_ENABLE_BAGGAGE istiod asks for the header baggage: a client that workload discovery does not know is who its ztunnel says,
-// and both ztunnels hear who the waypoint is. Nothing of that configuration is left out.
+// TestBaggageIdentifiesUnknownClient verifies the baggage header, which istiod
+// configures with AMBIENT_ENABLE_BAGGAGE. A client that workload discovery does
+// not know is labeled from its ztunnel's baggage, and both ztunnels receive the
+// waypoint's baggage. All of that configuration must be supported.
 func TestBaggageIdentifiesUnknownClient(t *testing.T) {
 	test.SetForTest(t, &features.EnableAmbientBaggage, true)
 	m := fake.Start(t, fake.Options{})
@@ -30,7 +32,7 @@ func TestBaggageIdentifiesUnknownClient(t *testing.T) {
 			"source_workload": "caller", "source_app": "caller", "source_version": "v3",
 			"source_canonical_service":  "caller",
 			"source_canonical_revision": "v3", "source_cluster": "west",
-			"source_workload_namespace": "default", // the certificate's goes before what is said
+			"source_workload_namespace": "default", // the certificate overrides the baggage
 			"destination_workload":      "echo-v1",
 		})
 		return nil
@@ -49,8 +51,11 @@ func TestBaggageIdentifiesUnknownClient(t *testing.T) {
 	}
 }
 
-// With AMBIENT_ENABLE_TLS_PROXY_HTTP_METRICS, too, an endpoint's ztunnel is believed when the connection inside of the tunnel is TLS: the filter
-// that istiod adds for it refuses nothing, and metrics have the endpoint that workload discovery does not know.
+// TestBaggageBehindTLS verifies that the filter that istiod adds with
+// AMBIENT_ENABLE_TLS_PROXY_HTTP_METRICS does not make the proxy fail closed.
+// That setting makes the proxy trust the baggage of an endpoint's ztunnel when
+// the connection inside the tunnel uses TLS, so that metrics can name an
+// endpoint that workload discovery does not know.
 func TestBaggageBehindTLS(t *testing.T) {
 	test.SetForTest(t, &features.EnableAmbientBaggage, true)
 	test.SetForTest(t, &features.EnableAmbientMultiNetwork, true)

@@ -17,12 +17,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// mayBeSilent are metrics of our dashboard that a healthy waypoint under this test's traffic has no series of, with the reason.
+// optionalDashboardMetrics maps the metrics of the chart's dashboard that have
+// no series in this test to the reason.
 var optionalDashboardMetrics = map[string]string{
 	"waypoint_memory_limit_bytes": "the test's process has no memory limit",
 }
 
-// subjects are what the dashboard has to be about.
+// requiredDashboardMetrics lists the metrics that the chart's dashboard must
+// show.
 var requiredDashboardMetrics = []string{
 	"waypoint_heap_bytes", "waypoint_goroutines", "istio_agent_process_resident_memory_bytes",
 	"waypoint_config_age_seconds", "waypoint_config_version", "waypoint_config_compile_seconds",
@@ -33,7 +35,8 @@ var requiredDashboardMetrics = []string{
 	"waypoint_telemetry_series_overflow_total",
 }
 
-// Each query of our dashboard names metrics and labels that a scrape has, and gets an answer; so does each variable.
+// TestChartDashboard verifies that every query and variable of the chart's
+// dashboard uses only metrics and labels that exist, and returns data.
 func TestChartDashboard(t *testing.T) {
 	const script = "testdata/traffic.txt"
 	m := fake.RunFixture(t, script)
@@ -118,8 +121,9 @@ func vectorSelectors(t *testing.T, expr string) (out []*parser.VectorSelector) {
 	return out
 }
 
-// checkSelector wants series of the metric that have each label that is matched: a matcher for a label that is not there matches
-// everything or nothing, and the panel would look well.
+// checkSelector verifies that the metric of v has series with each label that v
+// matches on. A matcher on a missing label matches either everything or
+// nothing, so the panel would look fine although it is wrong.
 func checkSelector(t *testing.T, p *promServer, panel string, v *parser.VectorSelector) {
 	t.Helper()
 	got := p.labelSets(v.Name)

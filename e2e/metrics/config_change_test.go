@@ -10,7 +10,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// changes are made while requests are under way; none of them concerns istio_requests_total of echo-v1.
+// configChanges are applied while requests are being sent. None of them affects
+// istio_requests_total for echo-v1.
 var configChanges = []string{`
 apiVersion: telemetry.istio.io/v1
 kind: Telemetry
@@ -45,7 +46,8 @@ spec:
     overrides: [{match: {metric: REQUEST_DURATION, mode: SERVER}, disabled: true}]
 `}
 
-// A change of the configuration loses no request, counts none twice, and begins no series anew.
+// TestCountersSurviveConfigChanges verifies that a configuration change does
+// not lose a request, count one twice, or restart a series.
 func TestCountersSurviveConfigChanges(t *testing.T) {
 	m := fake.Start(t, fake.Options{})
 	client := m.Client("sleep").HTTPClient("10.96.0.11:80", false)

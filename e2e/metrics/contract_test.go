@@ -8,9 +8,10 @@ import (
 	dto "github.com/prometheus/client_model/go"
 )
 
-// The standard metrics of Istio as its documentation and its proxy name them, for reporter="waypoint". These lists are written out and
-// share nothing with the code that is tested: a name that changes there is missed here. Users' dashboards, alerts and recording rules
-// are made of these names.
+// These are the labels of Istio's standard metrics for reporter="waypoint", as
+// named by Istio's documentation and proxy. The lists deliberately share
+// nothing with the code under test, so that a rename in that code fails the
+// test. Users' dashboards, alerts and recording rules depend on these names.
 const (
 	contractPeerLabels = "reporter source_workload source_canonical_service source_canonical_revision " +
 		"source_workload_namespace source_principal " +
@@ -23,7 +24,8 @@ const (
 		" request_protocol response_code grpc_response_status response_flags connection_security_policy"
 	contractTCPLabels = contractPeerLabels + " request_protocol response_flags connection_security_policy"
 
-	// contractBounds are Envoy's default bounds of buckets, as they are written.
+	// contractBucketBounds lists Envoy's default histogram bucket bounds as
+	// they appear in a scrape.
 	contractBucketBounds = "0.5 1 5 10 25 50 100 250 500 1000 2500 5000 10000 30000 60000 300000 600000 1800000 " +
 		"3600000 +Inf"
 )
@@ -44,10 +46,14 @@ var contractMetrics = []struct {
 	{"istio_tcp_sent_bytes_total", "counter", contractTCPLabels},
 }
 
-// contractOthers are metrics beside Istio's own that something reads: Istio's dashboards, Kiali, istioctl, the readiness probe (by the
-// names that Envoy's text has), hosted Grafana's list of what it keeps.
+// contractOtherMetrics lists the metrics other than Istio's standard ones that
+// have known consumers: Istio's dashboards, Kiali, istioctl, the readiness
+// probe (under the names in Envoy's text format), and hosted Grafana's
+// allowlist.
 var contractOtherMetrics = []string{
-	"envoy_cluster_upstream_cx_active", // {cluster_name="xds-grpc"}: the control plane dashboard
+	// The control plane dashboard reads this metric with
+	// cluster_name="xds-grpc".
+	"envoy_cluster_upstream_cx_active",
 	"envoy_cluster_manager_cds_update_success", "envoy_cluster_manager_cds_update_rejected",
 	"envoy_listener_manager_lds_update_success", "envoy_listener_manager_lds_update_rejected",
 	"envoy_listener_manager_workers_started",
@@ -108,7 +114,9 @@ func labelNames(m *dto.Metric) string {
 	return strings.Join(names, " ")
 }
 
-// contractValues checks what is not known beforehand: nothing is empty, and what has a fixed set of values has one of them.
+// checkLabelValues verifies that no label of m is empty, except
+// grpc_response_status for protocols other than gRPC, and that each enumerated
+// label has one of its allowed values.
 func checkLabelValues(t *testing.T, metric string, m *dto.Metric) {
 	t.Helper()
 	allowedValues := map[string][]string{
@@ -132,7 +140,8 @@ func checkLabelValues(t *testing.T, metric string, m *dto.Metric) {
 	}
 }
 
-// bounds are the values of le of a histogram's first series, as they are written.
+// bucketBounds returns the "le" values of the first series of the named
+// histogram, as they appear in text.
 func bucketBounds(text, name string) string {
 	var out []string
 	for line := range strings.Lines(text) {

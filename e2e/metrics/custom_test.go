@@ -10,7 +10,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// definitions are metrics of a user's own. No other resource than an EnvoyFilter brings them to a waypoint.
+// customMetricFilter defines a custom metric. An EnvoyFilter is the only
+// resource that can do that for a waypoint.
 const customMetricFilter = `
 apiVersion: networking.istio.io/v1alpha3
 kind: EnvoyFilter
@@ -49,7 +50,7 @@ func TestDefinitions(t *testing.T) {
 		return nil
 	})
 	for _, e := range m.Server.Report().UnsupportedFields {
-		if strings.HasPrefix(e.Path, "stats.") { // the filter's messages
+		if strings.HasPrefix(e.Path, "stats.") { // the stats filter's protobuf messages
 			t.Errorf("census: %s: %s", e.Path, e.Reason)
 		}
 	}

@@ -18,7 +18,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// dashboard is what a Grafana dashboard has that concerns us.
+// A grafanaDashboard holds the parts of a Grafana dashboard that contain
+// queries.
 type grafanaDashboard struct {
 	Title      string         `json:"title"`
 	Panels     []grafanaPanel `json:"panels"`
@@ -29,7 +30,7 @@ type grafanaDashboard struct {
 
 type grafanaPanel struct {
 	Title   string         `json:"title"`
-	Panels  []grafanaPanel `json:"panels"` // of a row
+	Panels  []grafanaPanel `json:"panels"` // the panels nested in a row
 	Targets []struct {
 		Expr string `json:"expr"`
 	} `json:"targets"`
@@ -40,7 +41,8 @@ type grafanaVariable struct {
 	Query      any
 }
 
-// question is one query of a dashboard, with the title of its panel.
+// A dashboardQuery is one PromQL query of a dashboard, with the title of its
+// panel.
 type dashboardQuery struct{ panel, expr string }
 
 func readDashboard(t *testing.T, b []byte) (title string, queries []dashboardQuery) {
@@ -71,8 +73,10 @@ func readDashboard(t *testing.T, b []byte) (title string, queries []dashboardQue
 	return d.Title, queries
 }
 
-// fill puts what a user would choose for the variables of Istio's dashboards. The variable for the reporter offers source and
-// destination; waypoint is typed in, or given in the address (var-qrep=waypoint).
+// fillVariables replaces the variables of Istio's dashboards in expr with
+// values that a user would choose. The reporter variable offers only source and
+// destination, so a user has to type "waypoint" or put var-qrep=waypoint in the
+// URL.
 func fillVariables(expr string) string {
 	return strings.NewReplacer(`source_workload=~"$workload"`, `source_workload=~"sleep"`, "$__rate_interval", "1m",
 		"$__interval", "1m", "$qrep", "waypoint", "$service", "echo-v2.default.svc.cluster.local",
@@ -81,8 +85,9 @@ func fillVariables(expr string) string {
 		"$namespace", "default", "$workload", "echo-v2", "$adhoc", "").Replace(expr)
 }
 
-// notOurs says why a query gets nothing from a waypoint, "" if it should. All its metrics have to be there, so one that is not ours is enough,
-// save in `a or b`.
+// inapplicableReason returns the reason why expr cannot return data for a
+// waypoint, or "" if it should return data. A single inapplicable selector is
+// enough, except in `a or b`, where both operands must be inapplicable.
 func inapplicableReason(expr string) (string, error) {
 	e, err := parser.NewParser(parser.Options{}).ParseExpr(expr)
 	if err != nil {
@@ -147,8 +152,10 @@ func selectorInapplicableReason(v *parser.VectorSelector) string {
 	return ""
 }
 
-// Prometheus scrapes a waypoint as Istio's addon configures it, by the pod's annotations, and each query of Istio's dashboards that
-// concerns waypoints gets an answer; so do Kiali's.
+// TestIstioDashboards verifies that every query in Istio's dashboards that
+// applies to waypoints returns data, and that Kiali's queries do too.
+// Prometheus scrapes the waypoint by its pod annotations, as Istio's addon
+// configures it.
 func TestIstioDashboards(t *testing.T) {
 	const script = "testdata/traffic.txt"
 	m := fake.RunFixture(t, script)
@@ -158,7 +165,7 @@ func TestIstioDashboards(t *testing.T) {
 	m.ReplayRequests(script)
 	p.waitForScrapes(2, time.Now())
 
-	// Both ports were scraped, and gave the same.
+	// Both ports must have been scraped, and both must report the requests.
 	for _, job := range []string{istioJob, "envoy-stats"} {
 		if len(p.labelSets(`sum by (response_code) (istio_requests_total{job="`+job+`"})`)) < 5 {
 			t.Errorf("job %s: few requests", job)
@@ -169,7 +176,9 @@ func TestIstioDashboards(t *testing.T) {
 		t.Error("the agent's metrics are on 15020 alone")
 	}
 
-	// How many queries of each dashboard must have an answer: a dashboard that no longer asks for what we have would say nothing.
+	// least is the minimum number of queries per dashboard that must return
+	// data. Without it, a dashboard that stopped querying waypoint metrics
+	// would pass trivially.
 	least := map[string]int{"istio-mesh-dashboard.gen.json": 12, "istio-service-dashboard.json": 27,
 		"istio-workload-dashboard.json":    27,
 		"istio-performance-dashboard.json": 1, "pilot-dashboard.gen.json": 1, "istio-extension-dashboard.json": 0,
@@ -186,7 +195,7 @@ func TestIstioDashboards(t *testing.T) {
 			t.Errorf("%s: a new dashboard of Istio; say how many of its queries concern waypoints", name)
 		}
 		t.Run(name, func(t *testing.T) {
-			b, err := os.ReadFile(file) //nolint:gosec // Istio's source
+			b, err := os.ReadFile(file) // a file in Istio's module
 			testutil.NoError(t, err)
 			_, queries := readDashboard(t, b)
 			withData, others := 0, map[string]int{}
@@ -213,8 +222,9 @@ func TestIstioDashboards(t *testing.T) {
 	t.Run("Kiali", func(t *testing.T) { checkKialiQueries(t, p) })
 }
 
-// kiali asks what Kiali asks Prometheus for its graph, its metrics tabs and its health, in its words: every label that it groups by
-// must have a value, since it drops edges without.
+// checkKialiQueries runs the queries that Kiali sends for its graph, its
+// metrics tabs and its health view. Every label that Kiali groups by must have
+// a value, because Kiali drops edges that lack one.
 func checkKialiQueries(t *testing.T, p *promServer) {
 	const (
 		from  = "source_cluster,source_workload_namespace,source_workload,source_canonical_service,source_canonical_revision"
@@ -272,7 +282,8 @@ func checkKialiQueries(t *testing.T, p *promServer) {
 	for _, metric := range []string{"istio_tcp_connections_opened_total", "istio_tcp_connections_closed_total"} {
 		checkQuery("destination_workload", `sum(rate(%s{%s}[60s])) by (destination_workload) > 0`, metric, scope)
 	}
-	// Its "Envoy" tab is found by the first of these.
+	// Kiali uses the first of these metrics to decide whether to show its
+	// "Envoy" tab.
 	for _, metric := range []string{
 		"envoy_server_uptime", "envoy_server_memory_allocated", "envoy_server_memory_heap_size",
 	} {

@@ -1,6 +1,11 @@
-// Package metrics has the tests of what users see of our metrics: a real istiod configures a waypoint, clients send traffic through it,
-// and its metrics are scraped as in a cluster, by Prometheus's own code, and asked what dashboards ask.
+// Package metrics tests the waypoint's metrics as users see them. A real istiod
+// configures a waypoint, and clients send traffic through it. Prometheus's own
+// code then scrapes the metrics as in a cluster and evaluates the queries that
+// dashboards use.
 //
-// What must not change is in testdata/metrics.txt (every label set after testdata/traffic.txt) and, apart from all code, in the lists of
-// contract_test.go. A metric or label that is renamed there breaks the dashboards and alerts of all users.
+// The stable interface is recorded in testdata/metrics.txt, which has every
+// label set that testdata/traffic.txt produces, and in the lists of
+// contract_test.go, which are independent of the code under test. Renaming a
+// metric or label in either place breaks the dashboards and alerts of all
+// users.
 package metrics

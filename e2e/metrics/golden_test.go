@@ -15,7 +15,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// traffic carries out testdata/traffic.txt and then a request of a pod that workload discovery does not know (any more).
+// runTraffic starts a mesh and runs testdata/traffic.txt. It then sends a
+// request from a pod that has been removed from workload discovery, and waits
+// until everything is counted.
 func runTraffic(t *testing.T) *fake.Mesh {
 	t.Helper()
 	m := fake.RunFixture(t, "testdata/traffic.txt")
@@ -40,7 +42,9 @@ func runTraffic(t *testing.T) *fake.Mesh {
 	return m
 }
 
-// requestsIn is how many requests are in all metrics of requests. A request gets there after its answer, and into one after the other.
+// recordedRequestCount returns the number of requests that all request metrics
+// have recorded. A request is recorded after its response, in one metric at a
+// time.
 func recordedRequestCount(t *testing.T, m *fake.Mesh) uint64 {
 	t.Helper()
 	families, least := parseMetrics(t, scrapeRegistry(t, m)), uint64(math.MaxUint64)
@@ -56,7 +60,8 @@ func recordedRequestCount(t *testing.T, m *fake.Mesh) uint64 {
 	return least
 }
 
-// registry is what the proxy's port would give.
+// scrapeRegistry returns the proxy's metrics in the text format, as port 15090
+// would serve them.
 func scrapeRegistry(t *testing.T, m *fake.Mesh) string {
 	t.Helper()
 	var b strings.Builder
@@ -64,7 +69,8 @@ func scrapeRegistry(t *testing.T, m *fake.Mesh) string {
 	return b.String()
 }
 
-// What ports 15020 and 15090 say after the traffic.
+// TestScrape checks the metrics on ports 15020 and 15090 after the test
+// traffic.
 func TestScrape(t *testing.T) {
 	a := startAdmin(t, runTraffic(t))
 	all := scrapeMerged(t, a)
@@ -72,7 +78,7 @@ func TestScrape(t *testing.T) {
 	t.Run("golden", func(t *testing.T) { checkGolden(t, families) })
 	t.Run("contract", func(t *testing.T) { checkContract(t, all, families) })
 	t.Run("15090", func(t *testing.T) {
-		// The same of the proxy, and nothing of the agent.
+		// Port 15090 must have the same proxy metrics and none of the agent's.
 		proxy := parseMetrics(t, httpGet(t, "http://"+a.PrometheusAddr().String()+"/stats/prometheus"))
 		for name := range families {
 			if _, present := proxy[name]; present == strings.HasPrefix(name, "istio_agent_") {
@@ -82,8 +88,9 @@ func TestScrape(t *testing.T) {
 	})
 }
 
-// golden compares every label set of Istio's standard metrics, and every other metric by name, with testdata/metrics.txt. A
-// difference is a difference in what dashboards show: run with -update only if that is meant.
+// checkGolden compares every label set of Istio's standard metrics, and the
+// names of all other metrics, with testdata/metrics.txt. Any difference is
+// visible in dashboards, so run with -update only if the change is intended.
 func checkGolden(t *testing.T, families map[string]*dto.MetricFamily) {
 	var b strings.Builder
 	b.WriteString("What port 15020 says after traffic.txt. Label sets are written one to a paragraph, with the " +
@@ -102,9 +109,10 @@ func checkGolden(t *testing.T, families map[string]*dto.MetricFamily) {
 	}
 }
 
-// goldenIstio writes the label sets of Istio's metrics.
+// writeIstioMetrics writes each label set of Istio's standard metrics to b,
+// with the values of the metrics that have it.
 func writeIstioMetrics(b *strings.Builder, families map[string]*dto.MetricFamily) {
-	sets := map[string][]string{} // labels → metrics
+	sets := map[string][]string{} // metric lines by label set
 	for _, name := range istioFamilies(families) {
 		f := families[name]
 		for _, m := range f.GetMetric() {
@@ -142,7 +150,8 @@ func writeIstioMetrics(b *strings.Builder, families map[string]*dto.MetricFamily
 	b.WriteString("\n")
 }
 
-// labelText writes labels in four lines: the source, the destination's workload, the service, and the rest.
+// formatLabels formats the labels of m in up to four lines: the source, the
+// destination workload, the destination service, and all other labels.
 func formatLabels(m *dto.Metric) string {
 	var lines [4][]string
 	for _, l := range m.GetLabel() {
@@ -166,8 +175,10 @@ func formatLabels(m *dto.Metric) string {
 	return out
 }
 
-// goldenOthers lists the other families that Istio's proxy has too. Those of the Go runtime and the process are as many as the version
-// of Go has; waypoint_* are ours alone, and our dashboard is checked against them.
+// writeOtherMetrics lists the remaining metric families that Istio's proxy also
+// has. It omits the Go runtime and process metrics, which depend on the Go
+// version, and the waypoint_* metrics, which are checked against the chart's
+// dashboard instead.
 func writeOtherMetrics(b *strings.Builder, families map[string]*dto.MetricFamily) {
 	for _, name := range slices.Sorted(maps.Keys(families)) {
 		f := families[name]
@@ -189,7 +200,7 @@ func writeOtherMetrics(b *strings.Builder, families map[string]*dto.MetricFamily
 	}
 }
 
-// lineDiff names the lines that only one of two texts has.
+// lineDiff returns the lines that appear in only one of want and got.
 func lineDiff(want, got string) string {
 	w, g := strings.Split(want, "\n"), strings.Split(got, "\n")
 	var out []string

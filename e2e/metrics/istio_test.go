@@ -10,7 +10,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// istioDir is the source of the Istio that this module is pinned to, in the module cache. It is fetched if it is not there.
+// istioDir returns the module cache directory of the Istio version that this
+// module requires, downloading it if necessary.
 func istioDir(t *testing.T) string {
 	t.Helper()
 	dir, err := istioSource()

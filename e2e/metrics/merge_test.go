@@ -9,7 +9,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// Telemetry resources of all levels, the later ones with more right: the mesh's, the namespace's, the gateway's. istiod merges them.
+// mergedTelemetry has Telemetry resources for the mesh, the namespace and the
+// gateway, in increasing order of precedence. istiod merges them.
 const mergedTelemetry = `
 apiVersion: telemetry.istio.io/v1
 kind: Telemetry
@@ -74,8 +75,10 @@ spec:
         old_syntax: {value: "request.host | 'unknown'"}
 `
 
-// What several Telemetry resources say of one request, and each form of expression that Istio's documentation and its users' articles
-// show. Names that Prometheus does not take are made ones that it does.
+// TestMergedTelemetry verifies the labels of a request to which several
+// Telemetry resources apply. It covers each form of expression shown in Istio's
+// documentation and in users' articles, and verifies that invalid Prometheus
+// label names are sanitized.
 func TestMergedTelemetry(t *testing.T) {
 	m := fake.Start(t, fake.Options{Manifests: mergedTelemetry})
 	resp, err := m.Client("sleep").HTTPClient("10.96.0.12:80", false).Get("http://echo-v2/")

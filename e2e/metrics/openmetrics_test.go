@@ -20,14 +20,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 )
 
-// What a scraper says it understands: the text format, or what a Prometheus with default settings sends.
+// These are the Accept headers of a scraper that supports only the text format
+// and of a Prometheus with default settings.
 const (
 	acceptText        = "text/plain;version=0.0.4"
 	acceptOpenMetrics = "application/openmetrics-text;version=1.0.0;escaping=allow-utf-8;q=0.6,application/openmetrics-text;version=0.0.1;q=0.5," +
 		"text/plain;version=1.0.0;escaping=allow-utf-8;q=0.4,text/plain;version=0.0.4;q=0.3,*/*;q=0.2"
 )
 
-// statsURLs are where the metrics are, by port.
+// statsURLs returns the metrics URLs of a, keyed by the standard port number.
 func statsURLs(a *admin.Server) map[string]string {
 	return map[string]string{
 		"15090": "http://" + a.PrometheusAddr().String() + "/stats/prometheus",
@@ -35,13 +36,15 @@ func statsURLs(a *admin.Server) map[string]string {
 	}
 }
 
-// ask returns what Prometheus' own parser makes of a port's answer: the values of series, and the exemplars.
+// scrapeAndParse scrapes url with the given Accept header and parses the
+// response with Prometheus's parser. It returns the value of each series and
+// the exemplars.
 func scrapeAndParse(t *testing.T, url, accept string) (samples map[string]float64, exemplars []string) {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
 	testutil.NoError(t, err)
 	req.Header.Set("Accept", accept)
-	resp, err := http.DefaultClient.Do(req) //nolint:gosec // a test's own port
+	resp, err := http.DefaultClient.Do(req) // a port that the test opened
 	testutil.NoError(t, err)
 	body, err := io.ReadAll(resp.Body)
 	testutil.NoError(t, err)
@@ -78,11 +81,12 @@ func scrapeAndParse(t *testing.T, url, accept string) (samples map[string]float6
 	}
 }
 
-// OpenMetrics, which Prometheus asks for unless it is told otherwise, has the same series as the text format.
+// TestOpenMetricsHasTheSameSeries verifies that the OpenMetrics format, which
+// Prometheus requests by default, has the same series as the text format.
 func TestOpenMetricsHasTheSameSeries(t *testing.T) {
 	m := runTraffic(t)
 	a := startAdmin(t, m)
-	scrapeMerged(t, a) // so that what a scrape counts is there
+	scrapeMerged(t, a) // create the metrics that count scrapes
 	for port, url := range statsURLs(a) {
 		text, _ := scrapeAndParse(t, url, acceptText)
 		open, _ := scrapeAndParse(t, url, acceptOpenMetrics)
@@ -99,8 +103,11 @@ func TestOpenMetricsHasTheSameSeries(t *testing.T) {
 	}
 }
 
-// Counters stay counters for whoever scrapes with Prometheus's code, whatever they are called. An OpenTelemetry collector does, and asks the same store for a metric's type: by its name, and else
-// without _total. What it does not find, or finds to be unknown, becomes a gauge.
+// TestCounterMetadataIsFound verifies that Prometheus's scraper records every
+// counter as a counter, even if its name lacks the _total suffix. The
+// OpenTelemetry collector uses that scraper and looks up a metric's type by its
+// name, and then by the name without _total. It turns a metric with a missing
+// or unknown type into a gauge.
 func TestCounterMetadataIsFound(t *testing.T) {
 	m := runTraffic(t)
 	a := startAdmin(t, m)
@@ -127,7 +134,8 @@ func TestCounterMetadataIsFound(t *testing.T) {
 	}
 }
 
-// traced has all requests to echo-v1 traced. Nobody collects the spans, which is no concern of the metrics.
+// tracedServiceYAML enables tracing for all requests to echo-v1. No collector
+// receives the spans, which does not affect the metrics.
 const tracedServiceYAML = `
 apiVersion: v1
 kind: Service
@@ -145,7 +153,8 @@ spec:
   tracing: [{providers: [{name: zipkin}], randomSamplingPercentage: 100}]
 `
 
-// From a bucket of the latency histogram to the trace of a request that is in it.
+// TestExemplars verifies that a bucket of the latency histogram has an exemplar
+// with the trace ID of a request in that bucket.
 func TestExemplars(t *testing.T) {
 	m := fake.Start(t, fake.Options{
 		Manifests: tracedServiceYAML,
@@ -153,7 +162,8 @@ func TestExemplars(t *testing.T) {
 			"port: 9411}}]",
 	})
 	const trace = "0af7651916cd43dd8448eb211c80319c"
-	for _, address := range []string{"10.96.0.11:80", "10.96.0.12:80"} { // requests to the second are not traced
+	// The second service is not traced.
+	for _, address := range []string{"10.96.0.11:80", "10.96.0.12:80"} {
 		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://echo/", nil)
 		testutil.NoError(t, err)
 		req.Header.Set("b3", trace+"-b7ad6b7169203331-1")

@@ -15,7 +15,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// Telemetry resources as a user writes them, for the whole mesh and for single services.
+// telemetryOverridesYAML has typical Telemetry resources for the whole mesh and
+// for individual services.
 const telemetryOverridesYAML = `
 apiVersion: telemetry.istio.io/v1
 kind: Telemetry
@@ -99,7 +100,8 @@ spec:
 ---
 `
 
-// of returns the labels of the series of a metric for a service, and fails if there is not exactly one.
+// findSeries returns the series of metric for service, with its labels, or nil
+// if there is none. It fails the test if there is more than one.
 func findSeries(
 	t *testing.T, families map[string]*dto.MetricFamily, metric, service string,
 ) (labels map[string]string, series *dto.Metric) {
@@ -138,8 +140,10 @@ func checkLabels(t *testing.T, description string, labels, want map[string]strin
 	}
 }
 
-// A Telemetry resource adds labels by CEL expressions, replaces and removes them, and switches metrics off; what is for the client's
-// side only does not concern a waypoint. Other services have none of it, and when the resource goes so does what it did.
+// TestTelemetryOverrides verifies that a Telemetry resource can add labels from
+// CEL expressions, replace and remove labels, and disable metrics. Client-side
+// overrides must not affect a waypoint, other services must be unaffected, and
+// deleting the resource must undo its effects.
 func TestTelemetryOverrides(t *testing.T) {
 	m := fake.Start(t, fake.Options{Manifests: metricsDisabledServiceYAML + telemetryOverridesYAML})
 	c := m.Client("sleep")
@@ -207,7 +211,8 @@ func TestTelemetryOverrides(t *testing.T) {
 	})
 }
 
-// The bytes of a session that stays open are reported at the interval that is asked for.
+// testTCPOverrides verifies the overrides of the TCP metrics, and that the
+// bytes of an open session are reported at the configured interval.
 func testTCPOverrides(t *testing.T, m *fake.Mesh) {
 	conn, err := m.Client("sleep").OpenTunnel(t.Context(), "10.96.0.12:90")
 	testutil.NoError(t, err)

@@ -36,7 +36,8 @@ import (
 // podIP is the address of the waypoint's pod in the mesh of package fake.
 const podIP = "10.244.0.9"
 
-// server is Prometheus without its web interface: its scraper, its database, its query engine.
+// A promServer is an in-process Prometheus without its web interface. It has
+// the scraper, the database and the query engine.
 type promServer struct {
 	t       *testing.T
 	db      *tsdb.DB
@@ -46,13 +47,16 @@ type promServer struct {
 	started time.Time
 }
 
-// interval between scrapes: Istio's 15 s would make the test slow.
+// scrapeInterval is the time between scrapes. Istio's 15 s would make the tests
+// slow.
 const scrapeInterval = 500 * time.Millisecond
 
-// istioJob is the job of Istio's Prometheus that scrapes pods by their annotations, as its addon configures it.
+// istioJob is the name of the job in Istio's Prometheus addon that scrapes pods
+// by their annotations.
 const istioJob = "kubernetes-pods"
 
-// portJob is how Istio's documentation lets one scrape 15090, by the name of the container's port.
+// portJobYAML is the job from Istio's documentation that scrapes port 15090,
+// selected by the name of the container port.
 const portJobYAML = `
 job_name: envoy-stats
 metrics_path: /stats/prometheus
@@ -62,8 +66,10 @@ relabel_configs:
   regex: '.*-envoy-prom'
 `
 
-// startPrometheus scrapes the ports of a waypoint's pod with the jobs that are named. Discovery has found the pod that our chart makes
-// (which is the one that istiod makes: package chart sees to that), at the address of its ports.
+// startPrometheus starts scraping the ports of a with the named jobs. The
+// discovered target is the pod that the chart renders, which the tests of
+// package chart verify to match the pod that istiod creates. Connections to
+// that pod's address are redirected to the ports of a.
 func startPrometheus(t *testing.T, a *admin.Server, jobs ...string) *promServer {
 	t.Helper()
 	s := &promServer{t: t, jobs: jobs, started: time.Now()}
@@ -97,13 +103,14 @@ func startPrometheus(t *testing.T, a *admin.Server, jobs ...string) *promServer 
 		groups[job] = []*targetgroup.Group{discoveredTargets(t)}
 	}
 	found <- groups
-	go func() { _ = s.scraper.Run(found) }() // ends with Stop
+	go func() { _ = s.scraper.Run(found) }() // returns after Stop
 	t.Cleanup(s.scraper.Stop)
 	return s
 }
 
-// scrapeConfig takes jobs out of the configuration of Istio's Prometheus addon, and portJob. What they discover is given to them by
-// the test, so that the part that asks an API server is left out.
+// scrapeConfig returns a configuration with the named jobs, taken from Istio's
+// Prometheus addon and from portJobYAML. It removes their Kubernetes service
+// discovery, because the test supplies the targets.
 func scrapeConfig(t *testing.T, jobs []string) *config.Config {
 	t.Helper()
 	raw, err := os.ReadFile(filepath.Join(istioDir(t), "samples/addons/prometheus.yaml"))
@@ -140,7 +147,8 @@ func scrapeConfig(t *testing.T, jobs []string) *config.Config {
 	return c
 }
 
-// discovered is what Prometheus's discovery (role pod) makes of the pod of our chart: a target for each port of each container.
+// discoveredTargets returns the targets that Prometheus's pod discovery would
+// produce for the chart's pod: one for each port of each container.
 func discoveredTargets(t *testing.T) *targetgroup.Group {
 	t.Helper()
 	rendered, err := chart.Render(t.Context(), charts.Waypoint(), "waypoint", "default", "")
@@ -174,7 +182,7 @@ func discoveredTargets(t *testing.T) *targetgroup.Group {
 	return g
 }
 
-// await waits for n scrapes that worked since the time given, of each job.
+// waitForScrapes waits until each job has had n successful scrapes after since.
 func (s *promServer) waitForScrapes(n int, since time.Time) {
 	s.t.Helper()
 	fake.Eventually(s.t, fmt.Sprintf("%d scrapes", n), func() error {
@@ -182,7 +190,8 @@ func (s *promServer) waitForScrapes(n int, since time.Time) {
 			if len(targets) != 1 {
 				return fmt.Errorf("job %s has %d targets", job, len(targets))
 			}
-			// Prometheus allows a scrape no more than the interval. One that a busy machine has made late does not count.
+			// Prometheus limits a scrape's timeout to the interval. Ignore a
+			// scrape that timed out because the machine was busy.
 			if err := targets[0].LastError(); err != nil && !errors.Is(err, context.DeadlineExceeded) {
 				s.t.Fatalf("job %s: scrape of %s: %v", job, targets[0].URL(), err)
 			}
@@ -206,7 +215,8 @@ func (s *promServer) waitForScrapes(n int, since time.Time) {
 	})
 }
 
-// samples are those of a metric that have been scraped, as they are. (Queries are not closed here: that would take back the points.)
+// rawSamples returns the scraped samples of metric from the last hour. It does
+// not close the query, because that would release the returned points.
 func (s *promServer) rawSamples(metric string) promql.Matrix {
 	s.t.Helper()
 	q, err := s.engine.NewInstantQuery(s.t.Context(), s.db, nil, metric+"[1h]", time.Now())
@@ -216,7 +226,8 @@ func (s *promServer) rawSamples(metric string) promql.Matrix {
 	return m
 }
 
-// query asks for a range, from the start until now, as a panel of a dashboard does.
+// queryRange evaluates text over the range from the server's start until now,
+// as a dashboard panel does.
 func (s *promServer) queryRange(text string) promql.Matrix {
 	s.t.Helper()
 	q, err := s.engine.NewRangeQuery(s.t.Context(), s.db, nil, text, s.started, time.Now(), scrapeInterval)
@@ -230,7 +241,8 @@ func (s *promServer) queryRange(text string) promql.Matrix {
 	return m
 }
 
-// series are the label sets of an answer that have a number at some time.
+// labelSets evaluates the range query text and returns the label sets of the
+// series that have at least one value other than NaN.
 func (s *promServer) labelSets(text string) (out []map[string]string) {
 	s.t.Helper()
 	for _, series := range s.queryRange(text) {

@@ -26,15 +26,15 @@ import (
 var update = flag.Bool("update", false, "rewrite testdata/*.txt that the tests write")
 
 func TestMain(m *testing.M) {
-	for _, s := range istiolog.Scopes() { // istiod has much to say
+	for _, s := range istiolog.Scopes() { // istiod's logs are verbose
 		s.SetOutputLevel(istiolog.NoneLevel)
 	}
 	code := m.Run()
-	_ = os.Remove(fake.AccessLogPath()) // there may be none
+	_ = os.Remove(fake.AccessLogPath()) // the file may not exist
 	os.Exit(code)
 }
 
-// ports are the admin ports of a mesh's waypoint, on any free ones.
+// startAdmin starts the admin servers of the mesh's waypoint on free ports.
 func startAdmin(t *testing.T, m *fake.Mesh) *admin.Server {
 	t.Helper()
 	a := admin.New(admin.Sources{Proxy: m.Server, Version: "0.0.0", LogLevel: new(slog.LevelVar)}, admin.Options{
@@ -42,15 +42,16 @@ func startAdmin(t *testing.T, m *fake.Mesh) *admin.Server {
 		Logger: slog.New(slog.DiscardHandler),
 	})
 	testutil.NoError(t, a.Listen())
-	go func() { _ = a.Run(t.Context()) }() // ends with the test
+	go func() { _ = a.Run(t.Context()) }() // runs until the test ends
 	t.Cleanup(a.Close)
-	httpGet(t, "http://"+a.HealthAddr().String()+"/healthz/ready") // as the kubelet does
+	// Probe readiness as the kubelet does.
+	httpGet(t, "http://"+a.HealthAddr().String()+"/healthz/ready")
 	return a
 }
 
 func httpGet(t *testing.T, url string) string {
 	t.Helper()
-	resp, err := http.Get(url) //nolint:gosec,noctx // a test's own port
+	resp, err := http.Get(url) // a port that the test opened
 	testutil.NoError(t, err)
 	defer func() { _ = resp.Body.Close() }()
 	b, err := io.ReadAll(resp.Body)
@@ -61,13 +62,15 @@ func httpGet(t *testing.T, url string) string {
 	return string(b)
 }
 
-// merged is what Prometheus gets by the annotations of a waypoint's pod.
+// scrapeMerged returns the merged proxy and agent metrics from the status port,
+// which Prometheus finds through the pod's annotations.
 func scrapeMerged(t *testing.T, a *admin.Server) string {
 	t.Helper()
 	return httpGet(t, "http://"+a.StatusAddr().String()+"/stats/prometheus")
 }
 
-// parse reads the text format as Prometheus does, with the names that it has allowed from the beginning.
+// parseMetrics parses the Prometheus text format and allows only legacy metric
+// and label names.
 func parseMetrics(t *testing.T, text string) map[string]*dto.MetricFamily {
 	t.Helper()
 	parser := expfmt.NewTextParser(model.LegacyValidation)
@@ -76,7 +79,8 @@ func parseMetrics(t *testing.T, text string) map[string]*dto.MetricFamily {
 	return families
 }
 
-// istioFamilies are the names of Istio's standard metrics among families, sorted.
+// istioFamilies returns the sorted names of Istio's standard metrics in
+// families.
 func istioFamilies(families map[string]*dto.MetricFamily) (names []string) {
 	for name := range families {
 		if strings.HasPrefix(name, "istio_") && !strings.HasPrefix(name, "istio_agent_") {
@@ -87,7 +91,8 @@ func istioFamilies(families map[string]*dto.MetricFamily) (names []string) {
 	return names
 }
 
-// askAsStranger has a pod ask that workload discovery does not know any more.
+// sendFromUnknownPod removes the given pod from workload discovery and then
+// sends a request from that pod to service.
 func sendFromUnknownPod(t *testing.T, m *fake.Mesh, from *fake.Pod, service, authority string) {
 	t.Helper()
 	known := m.Server.Workloads()

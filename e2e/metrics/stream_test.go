@@ -27,7 +27,9 @@ spec:
   metrics: [{providers: [{name: prometheus}], reportingInterval: 1s}]
 `
 
-// Messages that a client sends on a stream are counted while it is open, although nothing comes back and no more are sent.
+// TestOpenStreamMessagesAreCounted verifies that the messages that a client
+// sends on a gRPC stream are counted while the stream is open, even if it is
+// then idle in both directions.
 func TestOpenStreamMessagesAreCounted(t *testing.T) {
 	m := fake.Start(t, fake.Options{Manifests: grpcServiceYAML})
 	r, w := io.Pipe()

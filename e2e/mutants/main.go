@@ -1,14 +1,18 @@
-// Command mutants plants faults in the code, one at a time, and tells which of them no test notices: a condition turned round, a statement that is missing, a
-// return after a refusal that does not return.
+// Command mutants performs mutation testing. It applies one mutation at a time
+// and reports those that no test detects. Typical mutations negate a condition,
+// remove a statement, or remove the early return after a failed check.
 //
 //	make mutants SEED=7 ARGS='-n 100 -in access' | tee survivors
 //	make mutants ARGS='-again $PWD/survivors'
 //
-// The faults are a sample, another one for each seed. The code itself is not touched: the compiler is given another text of its files (go test -overlay). First
-// the short tests of the package are run, and if they notice nothing, all of its tests and those of the packages that import it. A survivor is a test that is missing,
-// or code that makes no difference; some are neither, and change what nobody can see.
+// Each seed selects a different sample of mutations. The source files are not
+// modified; the compiler receives the mutated source through go test -overlay.
+// The package's short tests run first. If they pass, all of its tests and those
+// of its importers run. A surviving mutation indicates a missing test or
+// redundant code, although some mutations simply have no observable effect.
 //
-// The mutation tools that there are either change files in place or plant no missing statements, and none takes a sample.
+// Existing mutation testing tools either modify files in place or do not remove
+// statements, and none of them supports sampling.
 package main
 
 import (
@@ -27,7 +31,8 @@ import (
 	"sync"
 )
 
-// groups are the packages that faults are planted in.
+// packageGroups maps the group names that -in accepts to the directories of the
+// packages to mutate.
 var packageGroups = map[string][]string{
 	"access": {"authz", "authz/rbac", "authz/istio", "authz/httpauthz", "authz/grpcauthz", "waypoint/filters/rbac",
 		"waypoint/filters/jwtauthn", "waypoint/filters/extauthz",
@@ -38,10 +43,11 @@ var packageGroups = map[string][]string{
 	},
 }
 
-// lineNumber is what changes of a fault when the code above it does.
+// lineNumberRegexp matches the line number in a mutation's description, which
+// changes whenever the code above it does.
 var lineNumberRegexp = regexp.MustCompile(`\.go:\d+:`)
 
-// options are the command's flags.
+// options holds the command-line flags.
 type options struct {
 	seed                  uint64
 	sampleSize, jobs      int
@@ -102,7 +108,8 @@ func run(o options) error {
 	return nil
 }
 
-// sample returns the seed's faults in some packages. Each of them compiles.
+// sampleMutations returns the sample of mutations that o.seed selects in the
+// packages in dirs. All of them compile.
 func (m *module) sampleMutations(dirs []string, o options) (sample []mutation, _ error) {
 	var mutations []mutation
 	for _, pkgDir := range dirs {
@@ -114,7 +121,7 @@ func (m *module) sampleMutations(dirs []string, o options) (sample []mutation, _
 			mutations = append(mutations, listMutations(f)...)
 		}
 	}
-	rng := rand.New(rand.NewPCG(o.seed, 1)) //nolint:gosec // a sample that can be repeated
+	rng := rand.New(rand.NewPCG(o.seed, 1)) // the sample must be reproducible
 	rng.Shuffle(len(mutations), func(i, j int) { mutations[i], mutations[j] = mutations[j], mutations[i] })
 	if o.survivorsFile != "" {
 		before, err := os.ReadFile(o.survivorsFile)
@@ -134,7 +141,8 @@ func (m *module) sampleMutations(dirs []string, o options) (sample []mutation, _
 	return sample, nil
 }
 
-// plant tries the faults of one package, and prints those that survive.
+// testMutations runs the tests against each of mutations, which must belong to
+// one package. It prints the survivors and returns their number.
 func (m *module) testMutations(ctx context.Context, mutations []mutation, o options) (survived int, _ error) {
 	if len(mutations) == 0 {
 		return 0, nil

@@ -17,16 +17,16 @@ import (
 	"strings"
 )
 
-// module is the code that faults are planted in.
+// A module is the Go module whose code is mutated.
 type module struct {
 	dir       string
-	packages  map[string]*listedPackage // by the folder below dir
+	packages  map[string]*listedPackage // by directory relative to dir
 	importers map[string][]string
 	fileSet   *token.FileSet
 	importer  types.Importer
 }
 
-// listed is what go list says of a package.
+// A listedPackage is the output of go list -json for one package.
 type listedPackage struct {
 	DepOnly                            bool
 	ImportPath, Dir, Export            string
@@ -77,7 +77,8 @@ func newModule(ctx context.Context, dir string) (*module, error) {
 	return m, nil
 }
 
-// source reads a package by its folder.
+// loadPackage parses and type-checks the package in pkgDir, which is relative
+// to the module's root.
 func (m *module) loadPackage(pkgDir string) (*sourcePackage, error) {
 	p := m.packages[pkgDir]
 	if p == nil {
@@ -86,7 +87,9 @@ func (m *module) loadPackage(pkgDir string) (*sourcePackage, error) {
 	return loadSourcePackage(p, pkgDir, m.fileSet, m.importer)
 }
 
-// writeOverlay writes files into dir, and returns what tells the compiler to take them for those of their paths.
+// writeOverlay writes files, which maps original paths to new contents, to dir.
+// It returns the path of an overlay file that makes the compiler use them in
+// place of the originals.
 func writeOverlay(dir string, files map[string][]byte) (string, error) {
 	replace := map[string]string{}
 	for path, text := range files {
@@ -100,7 +103,8 @@ func writeOverlay(dir string, files map[string][]byte) (string, error) {
 	return overlay, errors.Join(err, os.WriteFile(overlay, text, 0o600))
 }
 
-// notices compiles one fault by itself, and runs go test with it.
+// killsMutation compiles the code with only the mutation f, runs go test with
+// args, and reports whether a test failed.
 func (m *module) killsMutation(ctx context.Context, f mutation, args ...string) (bool, error) {
 	dir, err := os.MkdirTemp("", "mutants")
 	if err != nil {
@@ -115,13 +119,15 @@ func (m *module) killsMutation(ctx context.Context, f mutation, args ...string) 
 	if _, failed := errors.AsType[*exec.ExitError](err); ctx.Err() != nil || err != nil && !failed {
 		return false, cmp.Or(ctx.Err(), err)
 	}
-	// A fault that leaves an import unused is not seen by any test: that nothing compiles is no merit of theirs.
+	// A build failure, such as an import that the mutation left unused, does
+	// not count as detection by a test.
 	return err != nil && !strings.Contains(string(out), "[build failed]"), nil
 }
 
 func (m *module) goTest(ctx context.Context, args ...string) ([]byte, error) {
 	test := exec.CommandContext(ctx, "go", append([]string{"test", "-vet=off"}, args...)...)
 	test.Dir = m.dir
-	test.Cancel = func() error { return test.Process.Signal(os.Interrupt) } // killed, go test would leave its tests running
+	// SIGKILL would orphan the test binaries.
+	test.Cancel = func() error { return test.Process.Signal(os.Interrupt) }
 	return test.CombinedOutput()
 }

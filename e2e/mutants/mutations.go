@@ -9,33 +9,34 @@ import (
 	"strings"
 )
 
-// fault is one change of a file's text.
+// A mutation is a single change to the source of a file.
 type mutation struct {
 	file                   *sourceFile
-	node                   ast.Node // that is changed
+	node                   ast.Node // the node that is changed
 	line                   int
 	kind                   string
-	startOffset, endOffset int // in the text
+	startOffset, endOffset int // byte range that is replaced
 	replacement            string
-	sourceLine             string // the line
+	sourceLine             string // the original line, for display
 }
 
 func (f mutation) String() string {
 	return fmt.Sprintf("%s:%d: %s: %s", f.file.name, f.line, f.kind, f.sourceLine)
 }
 
-// text returns the file with the fault.
+// mutatedSource returns the contents of the file with the mutation applied.
 func (f mutation) mutatedSource() []byte {
 	return slices.Concat(f.file.src[:f.startOffset], []byte(f.replacement), f.file.src[f.endOffset:])
 }
 
-// operators are those that are easily taken for another.
+// operatorSwaps maps each operator to one that it is easily confused with.
 var operatorSwaps = map[token.Token]string{
 	token.LSS: "<=", token.LEQ: "<", token.GTR: ">=", token.GEQ: ">", token.EQL: "!=", token.NEQ: "==",
 	token.LAND: "||", token.LOR: "&&", token.ADD: "-", token.SUB: "+",
 }
 
-// faultsOf lists what may be planted in the functions of a file. Not all of it compiles.
+// listMutations returns all possible mutations of the function bodies in file.
+// Some of them do not compile.
 func listMutations(file *sourceFile) []mutation {
 	var all []mutation
 	var node ast.Node
@@ -94,7 +95,8 @@ func listMutations(file *sourceFile) []mutation {
 	return all
 }
 
-// tellsPeople tells a call that writes a log line: what it says is for people to judge.
+// isLogCall reports whether n is a logging call. Such calls are not removed,
+// because log output is for people to review and not for tests to check.
 func isLogCall(n *ast.ExprStmt) bool {
 	call, ok := n.X.(*ast.CallExpr)
 	if !ok {

@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// example makes a package of one file.
+// loadSingleFilePackage returns a package whose only file has the source text.
 func loadSingleFilePackage(t *testing.T, text string) *sourcePackage {
 	t.Helper()
 	dir, fileSet := t.TempDir(), token.NewFileSet()
@@ -34,8 +34,10 @@ func writeModule(t *testing.T, dir string, files map[string][]byte) {
 	}
 }
 
-// testdata/faults.txt has a program, and below it each fault that may be planted there: what it is, what becomes of the line, and what the program then prints.
-// That is what it prints with the fault behind a switch.
+// TestMutationsBehindSwitches verifies the program's output with each
+// mutation's switch turned on. testdata/faults.txt holds the program, followed
+// by every possible mutation with its kind, the mutated line and the expected
+// output.
 func TestMutationsBehindSwitches(t *testing.T) {
 	text, err := os.ReadFile("testdata/faults.txt")
 	if err != nil {
@@ -64,7 +66,7 @@ func TestMutationsBehindSwitches(t *testing.T) {
 	prints := func(n int) string {
 		run := exec.Command(filepath.Join(dir, "p"))
 		run.Env = []string{fmt.Sprint("MUTANT=", n)}
-		out, _ := run.CombinedOutput() // a fault may end it
+		out, _ := run.CombinedOutput() // a mutation may crash the program
 		return strings.Join(strings.Fields(string(out)), " ")
 	}
 	got := "none: " + prints(0) + "\n"

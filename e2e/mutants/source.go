@@ -9,10 +9,10 @@ import (
 	"path/filepath"
 )
 
-// source is a package that faults are planted in, with the types of its expressions.
+// A sourcePackage is a parsed and type-checked package to be mutated.
 type sourcePackage struct {
 	*listedPackage
-	relDir   string // below the module's
+	relDir   string // relative to the module root
 	files    []*sourceFile
 	fileSet  *token.FileSet
 	importer types.Importer
@@ -20,15 +20,15 @@ type sourcePackage struct {
 	typesPkg *types.Package
 }
 
-// file is one of a package.
+// A sourceFile is a parsed file of a sourcePackage.
 type sourceFile struct {
 	pkg       *sourcePackage
-	name      string // below the module's folder
+	name      string // relative to the module root
 	path      string
 	src       []byte
 	syntax    *ast.File
 	tokenFile *token.File
-	outline   *ast.File // the tree without the bodies of functions
+	outline   *ast.File // syntax without function bodies
 }
 
 func loadSourcePackage(
@@ -60,16 +60,18 @@ func (s *sourcePackage) parse(path string, text []byte) (*ast.File, error) {
 	return parser.ParseFile(s.fileSet, path, text, parser.SkipObjectResolution)
 }
 
-// mistakes returns where the compiler would find fault with the package if these were its files.
+// typeErrors returns the errors from type-checking the package with trees as
+// its files.
 func (s *sourcePackage) typeErrors(trees []*ast.File) (all []types.Error) {
 	c := types.Config{
 		Importer: s.importer, Error: func(err error) { all = append(all, err.(types.Error)) },
-	} //nolint:errorlint // as documented
-	_, _ = c.Check(s.ImportPath, s.fileSet, trees, nil) // the first of all
+	} //nolint:errorlint // go/types documents this type
+	_, _ = c.Check(s.ImportPath, s.fileSet, trees, nil) // errors are collected by c.Error
 	return all
 }
 
-// outline returns a tree in which only the function around a position has a body.
+// stripFuncBodies returns a copy of tree in which only the function that
+// contains the position keep has a body.
 func stripFuncBodies(tree *ast.File, keep token.Pos) *ast.File {
 	out := *tree
 	out.Decls = nil
@@ -83,7 +85,8 @@ func stripFuncBodies(tree *ast.File, keep token.Pos) *ast.File {
 	return &out
 }
 
-// compiles tells whether anybody could commit the fault. It checks that one function, which takes milliseconds.
+// compiles reports whether the mutated code type-checks. It checks only the
+// mutated function, which takes milliseconds.
 func (f mutation) compiles() bool {
 	s := f.file.pkg
 	changed, err := s.parse(f.file.path, f.mutatedSource())

@@ -15,24 +15,30 @@ import (
 	"time"
 )
 
-// suite is the short tests of a package, compiled with faults behind switches.
+// A switchedSuite is a package's test binary, compiled with every mutation
+// behind a run-time switch. It runs only the short tests.
 type switchedSuite struct {
 	*sourcePackage
 	binary        string
 	switchNumbers map[mutation]int
-	tests         []*suiteTest // the quickest first
+	tests         []*suiteTest // fastest first
 
-	lastKiller sync.Map // by *file: the test that has noticed the last fault in it
+	// lastKiller maps each *sourceFile to the test that detected the most
+	// recent mutation in that file.
+	lastKiller sync.Map
 }
 
-// test is one of a suite, as it ran without a fault.
+// A suiteTest is one test of a switchedSuite, with the results of running it
+// without a mutation.
 type suiteTest struct {
 	name            string
 	duration        time.Duration
-	reachedSwitches map[int]bool // switches
+	reachedSwitches map[int]bool // by switch number
 }
 
-// newSuite compiles the tests into dir, and finds out which switches each reaches. Tests that fail by themselves would notice everything: that is an error.
+// newSuite compiles the tests of s into dir and determines which switches each
+// test reaches. It returns an error if a test fails without a mutation, because
+// that test would appear to detect every mutation.
 func (m *module) newSuite(
 	ctx context.Context, s *sourcePackage, mutations []mutation, dir string, jobs int,
 ) (*switchedSuite, error) {
@@ -49,7 +55,7 @@ func (m *module) newSuite(
 		return nil, fmt.Errorf("%w: %s", err, out)
 	}
 	names, err := exec.CommandContext(ctx, u.binary, "-test.list",
-		"^(Test|Fuzz|Example)").Output() //nolint:gosec // built above
+		"^(Test|Fuzz|Example)").Output() // built above
 	if err != nil {
 		return nil, err
 	}
@@ -58,7 +64,7 @@ func (m *module) newSuite(
 	}
 	err = forEachParallel(u.tests, 2*jobs, func(t *suiteTest) error {
 		return u.recordCoverage(ctx, t, filepath.Join(dir, t.name))
-	}) // many of them wait
+	}) // many tests spend their time waiting
 	slices.SortFunc(u.tests, func(a, b *suiteTest) int { return cmp.Compare(a.duration, b.duration) })
 	return u, err
 }
@@ -72,15 +78,16 @@ func (u *switchedSuite) recordCoverage(ctx context.Context, t *suiteTest, log st
 		return fmt.Errorf("%s of %s fails without a fault: %w\n%s", t.name, u.relDir, err, out)
 	}
 	t.duration = time.Since(began)
-	reached, err := os.ReadFile(log) //nolint:gosec // our own
+	reached, err := os.ReadFile(log) // written by the test binary
 	for word := range strings.FieldsSeq(string(reached)) {
-		n, _ := strconv.Atoi(word) // as the switchboard has written it
+		n, _ := strconv.Atoi(word) // mutantOn writes only numbers
 		t.reachedSwitches[n] = true
 	}
 	return err
 }
 
-// run runs tests. One that hangs, or takes all memory, fails.
+// runTests runs tests with the additional environment variable env. A test that
+// exceeds timeout or runs out of memory counts as failed.
 func (u *switchedSuite) runTests(
 	ctx context.Context, tests []*suiteTest, timeout time.Duration, env string,
 ) ([]byte, error) {
@@ -91,12 +98,14 @@ func (u *switchedSuite) runTests(
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	c := exec.CommandContext(ctx, u.binary, "-test.short", "-test.failfast", "-test.parallel", "8", "-test.run",
-		"^("+strings.Join(names, "|")+")$") //nolint:gosec // our own
+		"^("+strings.Join(names, "|")+")$") // binary built by newSuite
 	c.Dir, c.Env, c.WaitDelay = u.Dir, append(os.Environ(), env), time.Second
 	return c.CombinedOutput()
 }
 
-// notices runs the tests that reach a fault: first the one that has noticed its neighbour, then ever slower ones.
+// killsMutation runs the tests that reach the mutation f and reports whether
+// any of them fails. It starts with the test that detected the previous
+// mutation in the same file, and continues with increasingly slow batches.
 func (u *switchedSuite) killsMutation(ctx context.Context, f mutation) (bool, error) {
 	n := u.switchNumbers[f]
 	tests := slices.DeleteFunc(slices.Clone(u.tests), func(t *suiteTest) bool { return !t.reachedSwitches[n] })
@@ -135,7 +144,8 @@ func (u *switchedSuite) killsMutation(ctx context.Context, f mutation) (bool, er
 	return false, nil
 }
 
-// each calls f for all, so many at a time, until one fails.
+// forEachParallel calls f for each element of all, with up to jobs concurrent
+// calls, until a call fails.
 func forEachParallel[T any](all []T, jobs int, f func(T) error) error {
 	next, errs := make(chan T, len(all)), make([]error, max(jobs, 1))
 	for _, one := range all {
@@ -147,7 +157,7 @@ func forEachParallel[T any](all []T, jobs int, f func(T) error) error {
 		workers.Go(func() {
 			for one := range next {
 				if errs[i] = f(one); errs[i] != nil {
-					for range next { //nolint:revive // so that the others end, too
+					for range next { //nolint:revive // drain the queue to stop other workers
 					}
 				}
 			}

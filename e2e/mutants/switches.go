@@ -11,10 +11,13 @@ import (
 	"strconv"
 )
 
-// To compile and link takes seconds, and most tests milliseconds. So a package is compiled once, with all faults of the sample in it, each behind a switch. The
-// environment says which one is on.
+// Compiling and linking takes seconds, whereas most tests take milliseconds.
+// Each package is therefore compiled only once, with every sampled mutation
+// behind a run-time switch. The environment variable MUTANT selects the active
+// switch.
 
-// switchboard is a file that the package gets.
+// switchRuntimeSource is the source of a file that is added to the mutated
+// package to implement the switches.
 const switchRuntimeSource = `
 import (
 	mutantCmp "cmp"
@@ -60,14 +63,17 @@ var operatorHelperNames = map[token.Token]string{
 	token.LSS: "LSS", token.LEQ: "LEQ", token.GTR: "GTR", token.GEQ: "GEQ", token.ADD: "ADD", token.SUB: "SUB",
 }
 
-// wrap is text around a node. None has a line break, so that lines keep their numbers.
+// A nodeWrapper is source code to insert around a syntax node. It contains no
+// line breaks, so that line numbers are preserved.
 type nodeWrapper struct {
 	node          ast.Node
 	before, after string
-	operator      string // of a binary expression, in the place of its own; "": that stays
+	// operator, if not empty, replaces the operator of a binary expression.
+	operator string
 }
 
-// behindSwitch returns what puts the fault behind the switch of that number.
+// switchWrapper returns the wrapper that applies the mutation only when switch
+// n is on.
 func (f mutation) switchWrapper(n int) nodeWrapper {
 	on := fmt.Sprintf("mutantOn(%d)", n)
 	if whole := f.enclosingConstExpr(); whole != nil && f.kind != "turned round" {
@@ -85,7 +91,8 @@ func (f mutation) switchWrapper(n int) nodeWrapper {
 		switch node.Op {
 		case token.EQL, token.NEQ:
 			return nodeWrapper{node: node, before: "((", after: ") != " + on + ")"}
-		case token.LAND, token.LOR: // by De Morgan, so that each side is written once
+		case token.LAND, token.LOR:
+			// Use De Morgan's law, so that each operand is written only once.
 			return nodeWrapper{
 				node: node, before: "(((bool(", operator: ") != " + on + ") " + node.Op.String() + " (bool(",
 				after: ") != " + on + ")) != " + on + ")",
@@ -102,7 +109,8 @@ func (f mutation) switchWrapper(n int) nodeWrapper {
 	return nodeWrapper{node: f.node, before: "if !" + on + " { ", after: " }"}
 }
 
-// inHeader tells of a statement's parent whether the statement is a part of its first line.
+// isStmtHeader reports whether a statement with the given parent is part of the
+// parent's header, like the init statement of an if or a for.
 func isStmtHeader(parent ast.Node) bool {
 	switch parent.(type) {
 	case *ast.BlockStmt, *ast.CaseClause, *ast.CommClause, *ast.LabeledStmt:
@@ -111,7 +119,8 @@ func isStmtHeader(parent ast.Node) bool {
 	return true
 }
 
-// path returns the nodes from the file down to that of the fault.
+// enclosingNodes returns the syntax nodes from the file down to the mutated
+// node.
 func (f mutation) enclosingNodes() (nodes []ast.Node) {
 	ast.Inspect(f.file.syntax, func(n ast.Node) bool {
 		around := n != nil && n.Pos() <= f.node.Pos() && f.node.End() <= n.End() && !slices.Contains(nodes, f.node)
@@ -123,7 +132,8 @@ func (f mutation) enclosingNodes() (nodes []ast.Node) {
 	return nodes
 }
 
-// constant returns the largest constant expression that the fault is in; nil: it is in none.
+// enclosingConstExpr returns the largest constant expression that contains the
+// mutation, or nil if there is none.
 func (f mutation) enclosingConstExpr() ast.Expr {
 	for _, n := range f.enclosingNodes() {
 		if e, ok := n.(ast.Expr); ok && f.file.pkg.info.Types[e].Value != nil {
@@ -133,7 +143,8 @@ func (f mutation) enclosingConstExpr() ast.Expr {
 	return nil
 }
 
-// spell writes a type as the file has to.
+// typeString returns t as it must be written in f, using the file's import
+// names.
 func (f *sourceFile) typeString(t types.Type) string {
 	return types.TypeString(types.Default(t), func(p *types.Package) string {
 		if p == f.pkg.typesPkg {
@@ -148,11 +159,12 @@ func (f *sourceFile) typeString(t types.Type) string {
 	})
 }
 
-// wrapped returns the file with wraps, of which outer ones come first.
+// applyWrappers returns the source of f with wraps applied. Outer wrappers must
+// precede inner ones in wraps.
 func (f *sourceFile) applyWrappers(wraps []nodeWrapper) []byte {
 	type edit struct {
 		at, length int
-		order      int // among those at the same place
+		order      int // among edits at the same offset
 		text       string
 	}
 	var edits []edit
@@ -172,8 +184,9 @@ func (f *sourceFile) applyWrappers(wraps []nodeWrapper) []byte {
 	return append(out, f.src[done:]...)
 }
 
-// withSwitches returns the files of the package, by their paths, with faults behind switches, and the numbers of those. A fault has none where that would not compile,
-// as in the length of an array.
+// withSwitches returns the package's files, by path, with mutations behind
+// switches, and the switch number of each mutation. A mutation gets no switch
+// if the result would not compile, as in the length of an array.
 func (s *sourcePackage) withSwitches(
 	mutations []mutation,
 ) (files map[string][]byte, numbers map[mutation]int, err error) {
@@ -188,7 +201,7 @@ func (s *sourcePackage) withSwitches(
 		}
 		for _, file := range s.files {
 			var wraps []nodeWrapper
-			for _, f := range listMutations(file) { // which has outer ones first
+			for _, f := range listMutations(file) { // lists outer nodes first
 				if n := numbers[f]; n > 0 {
 					wraps = append(wraps, f.switchWrapper(n))
 				}

@@ -1,6 +1,10 @@
-// Package networks tries the waypoint in a mesh of several networks (AMBIENT_ENABLE_MULTI_NETWORK): package fake's fixtures, with an istiod
-// that knows of them. Its configuration differs from the usual one for every service, hence a process of its own.
+// Package networks tests the waypoint in a multi-network mesh
+// (AMBIENT_ENABLE_MULTI_NETWORK). It runs fixtures in the format of package
+// fake against an istiod that has the feature enabled. The feature changes the
+// configuration of every service, so these tests need a separate process.
 //
-// From one network into another there is no way but through a gateway. What the waypoint sends there is HBONE in HBONE: the outer tunnel, to the
-// gateway, names the service, and the inner one, to a pod that only the gateway knows, is closed to it.
+// Traffic between networks always passes through a gateway, as HBONE nested in
+// HBONE. The outer tunnel ends at the gateway and names the service. The inner
+// tunnel ends at a pod whose address only the gateway knows, and the gateway
+// cannot read it.
 package networks

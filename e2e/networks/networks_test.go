@@ -14,15 +14,15 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	for _, s := range istiolog.Scopes() { // istiod has much to say
+	for _, s := range istiolog.Scopes() { // istiod's logs are verbose
 		s.SetOutputLevel(istiolog.NoneLevel)
 	}
 	code := m.Run()
-	_ = os.Remove(fake.AccessLogPath()) // there may be none
+	_ = os.Remove(fake.AccessLogPath()) // the file may not exist
 	os.Exit(code)
 }
 
-// TestFixtures carries out testdata/*.txt.
+// TestFixtures runs the fixtures in testdata/*.txt.
 func TestFixtures(t *testing.T) {
 	if on.SetenvErr != nil || !features.EnableAmbientMultiNetwork {
 		t.Fatalf("istiod has been initialised without several networks: %v", on.SetenvErr)

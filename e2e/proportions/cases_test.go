@@ -11,12 +11,13 @@ type testCase struct {
 	endpoints []string   // see backends.localities; the default is backend a
 	route     jsonObject // replaces fields of the route
 	action    jsonObject // replaces fields of the route's action
-	// busy is the number of requests that stay open on each backend during the
-	// measurement.
+	// activeRequests is the number of requests that stay open on each backend
+	// during the measurement.
 	activeRequests map[string]int
-	// headers are added to each request; see send.
+	// headers holds header names and values to add to each request; see
+	// sendRequest.
 	headers []string
-	// outcome classifies a response; the default is backendOf.
+	// classify returns the outcome of a response. The default is backendOf.
 	classify func(*http.Response) string
 	want     fractions
 }
@@ -142,7 +143,8 @@ func testCases() []testCase {
 			endpoints: []string{"a -b -c", "priority=1 d -e -f"},
 			want:      fractions{"a": 0.5, "d": 0.5},
 		},
-		// No priority panics while the next one can accept the remaining traffic.
+		// No priority panics while the next one can accept the remaining
+		// traffic.
 		{
 			name: "panic-avoided", cluster: withPanicThreshold(50), endpoints: []string{"a -b -c -d", "priority=1 e"},
 			want: fractions{"a": 0.35, "e": 0.65},

@@ -24,21 +24,24 @@ func TestMain(m *testing.M) { sidebyside.Main(m) }
 type jsonObject = map[string]any
 
 const (
-	// samples is the number of requests per case and proxy. Six standard deviations
-	// are then at most 9 percentage points, and 4 for a fraction of 5%.
+	// sampleCount is the number of requests per case and proxy. Six standard
+	// deviations are then at most 9 percentage points, and 4 for a fraction of
+	// 5%.
 	sampleCount = 1200
 
 	// backendNames has one letter for each backend.
 	backendNames = "abcdef"
 
-	// unsampled is a traceparent header that keeps a request from being traced.
+	// unsampledTraceparent is a traceparent header that keeps a request from
+	// being traced.
 	unsampledTraceparent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-00"
 )
 
-// shares maps each outcome of a request to its expected fraction.
+// fractions maps each outcome of a request to its expected fraction.
 type fractions map[string]float64
 
-// check fails the test if the observed counts do not fit the expected fractions.
+// checkFractions fails the test if the observed counts do not fit the expected
+// fractions.
 func checkFractions(t *testing.T, proxy string, counts map[string]int, want fractions) {
 	t.Helper()
 	n := 0
@@ -63,7 +66,8 @@ func tolerance(p float64, n int) float64 {
 	return 6*math.Sqrt(p*(1-p)/float64(n)) + 3/float64(n)
 }
 
-// backends are the upstream servers of one proxy. Each responds with its name.
+// A backendSet holds the upstream servers of one proxy. Each server responds
+// with its name.
 type backendSet struct {
 	addresses map[rune]netip.AddrPort
 
@@ -83,7 +87,8 @@ func startBackends(t *testing.T, s *sidebyside.Side) *backendSet {
 	return b
 }
 
-// handler keeps the response open if the Hold-At header names the backend.
+// handler returns the handler of the named backend. It keeps the response open
+// if the Hold-At header names that backend.
 func (b *backendSet) handler(name string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		b.mu.Lock()
@@ -104,12 +109,13 @@ func (b *backendSet) count(key string) int {
 	return b.received[key]
 }
 
-// localities builds LocalityLbEndpoints. Each group is a list of words:
+// localities builds one LocalityLbEndpoints for each group. A group is a list
+// of words:
 //
-//	a, a*3       backend a, with weight 1 or 3
-//	-a, ~a       backend a, unhealthy or draining
-//	weight=3     the weight of the locality
-//	priority=1   its priority
+//	a, a*3      backend a, with weight 1 or 3
+//	-a, ~a      backend a, unhealthy or draining
+//	weight=3    the weight of the locality
+//	priority=1  the priority of the locality
 func (b *backendSet) localities(groups ...string) (all []any) {
 	for i, group := range groups {
 		locality := jsonObject{"locality": jsonObject{"zone": fmt.Sprint("zone", i)}}
@@ -156,8 +162,8 @@ func (b *backendSet) cluster(name string, settings jsonObject, groups ...string)
 	return c
 }
 
-// send makes a request with the given header names and values. The caller closes
-// the response body.
+// sendRequest sends a request with the given header names and values. The
+// caller must close the response body.
 func sendRequest(t *testing.T, client *http.Client, path string, headers ...string) *http.Response {
 	t.Helper()
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://service/"+path, nil)
@@ -177,7 +183,7 @@ func sendRequest(t *testing.T, client *http.Client, path string, headers ...stri
 	return response
 }
 
-// get is like send, but completes the request.
+// sendAndDrain is like sendRequest but reads and closes the response body.
 func sendAndDrain(t *testing.T, client *http.Client, path string, headers ...string) *http.Response {
 	t.Helper()
 	response := sendRequest(t, client, path, headers...)
@@ -188,7 +194,8 @@ func sendAndDrain(t *testing.T, client *http.Client, path string, headers ...str
 	return response
 }
 
-// backendOf returns the name of the backend that responded, or else the status.
+// backendOf returns the name of the backend that sent r, or the status code if
+// r is a local reply.
 func backendOf(r *http.Response) string {
 	if name := r.Header.Get("Backend"); name != "" {
 		return name

@@ -29,8 +29,8 @@ const (
 	slowStartWindow = 10 * time.Second
 )
 
-// slowStartCases add backend b to a cluster whose other endpoint is warm. The new
-// endpoint gets 20% of its weight.
+// slowStartCases each add backend b to a cluster whose other endpoint is warm.
+// The new endpoint gets 20% of its weight.
 var slowStartCases = []struct {
 	name, policy  string
 	before, after string
@@ -68,7 +68,8 @@ func TestHTTPProportions(t *testing.T) {
 		}
 	})
 	t.Run("slow start", func(t *testing.T) {
-		time.Sleep(time.Until(warm)) // Until then, the first endpoint is in slow start too.
+		// Until then, the first endpoint is in slow start too.
+		time.Sleep(time.Until(warm))
 		lab.Each(func(s *sidebyside.Side) { testSlowStart(t, s, servers[s.Name]) })
 	})
 	t.Run("mirrored requests", func(t *testing.T) {
@@ -89,7 +90,7 @@ func TestHTTPProportions(t *testing.T) {
 	})
 }
 
-// configure adds the routes and clusters of all cases.
+// configureCases adds the routes and clusters of all test cases to r.
 func configureCases(s *sidebyside.Side, r *testmesh.Resources, b *backendSet) {
 	var routes []any
 	addRoute := func(name string, fields, actionFields jsonObject) {
@@ -112,7 +113,8 @@ func configureCases(s *sidebyside.Side, r *testmesh.Resources, b *backendSet) {
 	for _, c := range slowStartCases {
 		cluster := s.EDSCluster(r, c.name, b.localities(c.before))
 		cluster["lb_policy"] = c.policy
-		// With this aggression, the weight stays at its minimum for 96% of the window.
+		// With this aggression, the weight stays at its minimum for 96% of the
+		// window.
 		cluster[strings.ToLower(c.policy)+"_lb_config"] = jsonObject{"slow_start_config": jsonObject{
 			"slow_start_window": slowStartWindow.String(), "min_weight_percent": jsonObject{"value": 20},
 			"aggression": jsonObject{"default_value": 0.02, "runtime_key": "unused"},
@@ -152,11 +154,11 @@ func configureCases(s *sidebyside.Side, r *testmesh.Resources, b *backendSet) {
 	}
 }
 
-// run sends one request at a time, so that only the busy ones are active when the
-// proxy picks an endpoint.
+// run sends one request at a time, so that only the requests in
+// c.activeRequests are active when the proxy picks an endpoint.
 func (c *testCase) run(t *testing.T, s *sidebyside.Side) {
 	client := s.Client().HTTP(sidebyside.Authority, false)
-	client.Timeout = 0 // The busy requests stay open until the test ends.
+	client.Timeout = 0 // held requests stay open until the test ends
 	for backend, n := range c.activeRequests {
 		for held, tries := 0, 0; held < n; tries++ {
 			response := sendRequest(t, client, c.name, "Hold-At", backend)
@@ -174,7 +176,7 @@ func (c *testCase) run(t *testing.T, s *sidebyside.Side) {
 	}
 	counts := map[string]int{}
 	for range sampleCount {
-		counts[outcome(sendAndDrain(t, client, c.name, c.headers...))]++ //nolint:bodyclose // get closes it.
+		counts[outcome(sendAndDrain(t, client, c.name, c.headers...))]++ //nolint:bodyclose // sendAndDrain closes the body
 	}
 	checkFractions(t, s.Name, counts, c.want)
 }
@@ -187,7 +189,7 @@ func testSlowStart(t *testing.T, s *sidebyside.Side, b *backendSet) {
 		s.SetEndpoints(c.name, b.localities(c.after))
 		counts := map[string]int{}
 		for n := 0; n < sampleCount; {
-			backend := backendOf(sendAndDrain(t, client, c.name)) //nolint:bodyclose // get closes it.
+			backend := backendOf(sendAndDrain(t, client, c.name)) //nolint:bodyclose // sendAndDrain closes the body
 			if time.Now().After(deadline) {
 				break
 			}
@@ -200,14 +202,16 @@ func testSlowStart(t *testing.T, s *sidebyside.Side, b *backendSet) {
 	}
 }
 
-// checkCount checks that n of one case's requests is the given percentage.
+// checkCount verifies that n is the given percentage of one case's requests,
+// within the tolerance.
 func checkCount(t *testing.T, s *sidebyside.Side, percentage float64, n int) {
 	t.Helper()
 	checkFractions(t, s.Name, map[string]int{"yes": n, "no": sampleCount - n},
 		fractions{"yes": percentage / 100, "no": 1 - percentage/100})
 }
 
-// checkEventually is like checkCount for events that can follow the response.
+// checkCountEventually is like checkCount but waits for events that can occur
+// after the response.
 func checkCountEventually(t *testing.T, s *sidebyside.Side, percentage float64, count func() int) {
 	t.Helper()
 	least := (percentage/100 - tolerance(percentage/100, sampleCount)) * sampleCount
@@ -217,7 +221,8 @@ func checkCountEventually(t *testing.T, s *sidebyside.Side, percentage float64, 
 	checkCount(t, s, percentage, count())
 }
 
-// TestTCP covers the weights of a TCPRoute and of the endpoints behind it.
+// TestTCPProportions verifies the weights of a TCPRoute and of the endpoints
+// behind it.
 func TestTCPProportions(t *testing.T) {
 	t.Parallel()
 	lab := sidebyside.Start(t, sidebyside.Options{
@@ -241,11 +246,11 @@ func TestTCPProportions(t *testing.T) {
 	})
 	lab.Each(func(s *sidebyside.Side) {
 		counts := map[string]int{}
-		// The client closes each tunnel by resetting it, all on one HBONE connection.
-		// That must not be mistaken for a rapid reset attack.
+		// The client closes each tunnel by resetting it, all on one HBONE
+		// connection. That must not be mistaken for a rapid reset attack.
 		client := s.Client().HTTP(sidebyside.Authority, false)
 		for range sampleCount {
-			counts[backendOf(sendAndDrain(t, client, ""))]++ //nolint:bodyclose // get closes it.
+			counts[backendOf(sendAndDrain(t, client, ""))]++ //nolint:bodyclose // sendAndDrain closes the body
 			client.CloseIdleConnections()
 		}
 		checkFractions(t, s.Name, counts, fractions{"a": 0.6, "b": 0.2, "c": 0.2})

@@ -22,20 +22,28 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// flood is an attack that is a step repeated for as long as the proxy lets it.
+// A flood is an attack that repeats one step for as long as the proxy allows.
 type flood struct {
 	name string
-	// first is sent once, step again and again; i counts the steps from 0.
+	// setup, if non-nil, is called once. Then step is called repeatedly, with i
+	// counting from 0.
 	setup func(f *floodConn) error
 	step  func(f *floodConn, i uint32) error
-	// streams is how many streams the proxy may have seen when it gives up, by its GOAWAY, and requests how many of them may have
-	// reached the pod. Streams beyond the hundred that are allowed at a time are refused at once: an honest client may open them,
-	// so they count as control frames (1,000) and not as resets (500).
+	// maxStreams is the number of streams that the proxy may have seen when it
+	// closes the connection, according to its GOAWAY. maxRequests is the number
+	// of those streams that may have reached the pod.
+	//
+	// Streams beyond the limit of 100 concurrent streams immediately get
+	// REFUSED_STREAM. A well-behaved client may open such streams, so they
+	// count toward the limit on control frames (1,000) rather than the limit on
+	// resets (500).
 	maxStreams  uint32
 	maxRequests int64
 }
 
-// attacker is a flood's connection. Its requests have its number as their query: they may reach the pod when the next flood has begun.
+// A floodConn is the client connection of one flood. Its requests carry floodID
+// as their query, because they may reach the pod after the next flood has
+// started.
 type floodConn struct {
 	*http2.Framer
 	floodID string
@@ -45,8 +53,10 @@ func (f *floodConn) writeRequest(id uint32, path string) error {
 	return writeRequestHeaders(f.Framer, id, path+"?"+f.floodID)
 }
 
-// steps is how many steps no flood may survive. The limits are at 1,000 control frames and 500 resets; the rest, of at least nine
-// bytes each, is what socket buffers hold until the attacker notices.
+// maxFloodSteps is the number of steps that no flooding connection may survive.
+// The proxy's limits are 1,000 control frames and 500 resets. The remainder
+// allows for the frames, of at least nine bytes each, that fill the socket
+// buffers before the client notices the close.
 const maxFloodSteps = 5_000_000
 
 var floods = []flood{
@@ -98,17 +108,21 @@ var floods = []flood{
 	},
 }
 
-// fields are a header block that uses no state.
+// encodeHeaders returns an HPACK header block for the given name and value
+// pairs. The block does not change the dynamic table.
 func encodeHeaders(pairs ...string) []byte {
 	var b bytes.Buffer
 	e := hpack.NewEncoder(&b)
 	for i := 0; i < len(pairs); i += 2 {
-		_ = e.WriteField(hpack.HeaderField{Name: pairs[i], Value: pairs[i+1], Sensitive: true}) // to memory
+		// Writes to memory cannot fail.
+		_ = e.WriteField(hpack.HeaderField{Name: pairs[i], Value: pairs[i+1], Sensitive: true})
 	}
 	return b.Bytes()
 }
 
-// request opens a stream: on either port something that the proxy does not end by itself.
+// writeRequestHeaders opens stream id with a POST request for path and leaves
+// the stream open. The more argument holds additional header name and value
+// pairs.
 func writeRequestHeaders(f *http2.Framer, id uint32, path string, more ...string) error {
 	return f.WriteHeaders(http2.HeadersFrameParam{StreamID: id, EndHeaders: true,
 		BlockFragment: encodeHeaders(append([]string{
@@ -116,7 +130,8 @@ func writeRequestHeaders(f *http2.Framer, id uint32, path string, more ...string
 		}, more...)...)})
 }
 
-// attackers are the places that HTTP/2 can be spoken to.
+// http2Dialers returns, by name, a dial function for each place where the proxy
+// accepts HTTP/2: the HBONE port and the inside of a tunnel.
 func http2Dialers(n *testEnv) map[string]func() (net.Conn, error) {
 	addr := n.startForwarder().String()
 	return map[string]func() (net.Conn, error){
@@ -125,10 +140,11 @@ func http2Dialers(n *testEnv) map[string]func() (net.Conn, error) {
 	}
 }
 
-// Who floods gets GOAWAY(ENHANCE_YOUR_CALM) after a bounded number of frames and streams; the pod sees little of it, and a client
-// on another connection nothing at all.
+// TestFloods verifies that a flooding client receives GOAWAY(ENHANCE_YOUR_CALM)
+// after a bounded number of frames and streams. Few of its requests may reach
+// the pod, and a client on another connection must not be affected.
 func TestFloods(t *testing.T) {
-	var number atomic.Int64 // of the flood under way
+	var number atomic.Int64 // ID of the current flood
 	reached := make([]atomic.Int64, 2*len(floods)+1)
 	n := startEnv(t, waypointSubject(t), "127.11.25", observedApp(func(r *http.Request) {
 		floodID, err := strconv.ParseInt(r.URL.RawQuery, 10, 64)
@@ -140,7 +156,9 @@ func TestFloods(t *testing.T) {
 	stopBystander := startBystander(t, n)
 	before, err := proxyproc.CPUTime(n.proxy.PID())
 	testutil.NoError(t, err)
-	// A relay from TCP would drop the GOAWAY that it has not passed on when the tunnel is reset, as it is for who floods on.
+	// Use the tunnel directly. The proxy resets the tunnel of a client that
+	// keeps flooding, and a TCP relay would then drop a GOAWAY that it had not
+	// yet forwarded.
 	dialers, h := http2Dialers(n), n.dialHBONE()
 	dialers["tunnel"] = func() (net.Conn, error) { return n.openTunnel(h) }
 	for target, dial := range dialers {
@@ -175,16 +193,19 @@ func TestFloods(t *testing.T) {
 	testutil.NoError(t, err)
 	attacks := 2 * len(floods)
 	t.Logf("CPU per attacking connection, with the other client's: %v", (after-before)/time.Duration(attacks))
-	// Processor time, not time: another's load does not count. What an attacker costs is a few thousand frames.
+	// Measure CPU time rather than wall time, so that other load on the machine
+	// has no effect. A flood should cost only a few thousand frames.
 	if after-before > time.Duration(attacks)*200*time.Millisecond {
 		t.Errorf("%d attacks took %v of CPU", attacks, after-before)
 	}
 }
 
-// attack sends until the connection ends, and returns how many steps went out, how many frames came back, and the GOAWAY.
+// runFlood sends the steps of flood a until the connection closes. It returns
+// the number of steps sent, the number of frames received, and the GOAWAY
+// frame, if any.
 func runFlood(t *testing.T, c net.Conn, a flood, number int64) (sent, received int, goAway *http2.GoAwayFrame) {
 	t.Helper()
-	defer func() { _ = c.Close() }() // it is over
+	defer func() { _ = c.Close() }() // best-effort cleanup
 	_ = c.SetDeadline(time.Now().Add(time.Minute))
 	goAways := make(chan *http2.GoAwayFrame, 1)
 	w := bufio.NewWriterSize(c, 4<<10)
@@ -214,7 +235,7 @@ func runFlood(t *testing.T, c net.Conn, a flood, number int64) (sent, received i
 	testutil.NoError(t, err)
 	for ; sent < maxFloodSteps; sent++ {
 		if err := a.step(f, uint32(sent)); err != nil {
-			break // the connection has ended
+			break // the connection is closed
 		}
 		if len(goAways) > 0 {
 			break
@@ -228,12 +249,14 @@ func runFlood(t *testing.T, c net.Conn, a flood, number int64) (sent, received i
 	return sent, received, goAway
 }
 
-// app answers at once, but not to /wait, and to /endless without end. It counts what it gets.
+// countingApp returns an [observedApp] that counts requests in reached.
 func countingApp(reached *atomic.Int64) func(net.Conn) {
 	return observedApp(func(*http.Request) { reached.Add(1) })
 }
 
-// appTelling is app with a function that hears of each request.
+// observedApp returns a pod application that responds immediately to
+// /bystander, sends an endless body for /endless, and never responds to other
+// paths. It calls reached for every request except those for /bystander.
 func observedApp(reached func(*http.Request)) func(net.Conn) {
 	return func(c net.Conn) {
 		l := &singleConnListener{conns: make(chan net.Conn, 1)}
@@ -251,11 +274,12 @@ func observedApp(reached func(*http.Request)) func(net.Conn) {
 					}
 				}
 				<-r.Context().Done()
-			})}).Serve(l) // ends with the process, as l does
+			})}).Serve(l) // runs until the process exits
 	}
 }
 
-// untilPong gives each the frames that come before the answer to a PING.
+// readUntilPingAck reads frames until a PING acknowledgment arrives, and calls
+// each for every earlier frame. A GOAWAY fails the test.
 func readUntilPingAck(t *testing.T, f *http2.Framer, each func(http2.Frame)) {
 	t.Helper()
 	for {
@@ -273,8 +297,9 @@ func readUntilPingAck(t *testing.T, f *http2.Framer, each func(http2.Frame)) {
 	}
 }
 
-// bystander makes requests one after the other, on an HBONE connection of its own, until the function that it returns is called;
-// that one reports any that failed.
+// startBystander starts a well-behaved client that sends sequential requests on
+// a separate HBONE connection. The returned function stops the client and fails
+// the test if any request failed.
 func startBystander(t *testing.T, n *testEnv) (stop func(*testing.T)) {
 	t.Helper()
 	tunnel, err := n.openTunnel(n.dialHBONE())
@@ -299,7 +324,7 @@ func startBystander(t *testing.T, n *testEnv) (stop func(*testing.T)) {
 					return err
 				}
 				body, err := io.ReadAll(resp.Body)
-				_ = resp.Body.Close() // read to its end
+				_ = resp.Body.Close() // the body has been read
 				if err != nil || resp.StatusCode != http.StatusOK || string(body) != "hello\n" {
 					return fmt.Errorf("%d %q %w", resp.StatusCode, body, err)
 				}
@@ -320,7 +345,9 @@ func startBystander(t *testing.T, n *testEnv) (stop func(*testing.T)) {
 	}
 }
 
-// A header list that is small on the wire and huge when decoded is answered with 431, costs no memory, and the connection goes on.
+// TestHugeHeaderLists verifies that a header list that is small on the wire and
+// huge when decoded is rejected with 431, without using much memory or closing
+// the connection.
 func TestHugeHeaderLists(t *testing.T) {
 	var reached atomic.Int64
 	n := startEnv(t, waypointSubject(t), "127.11.26", countingApp(&reached))
@@ -343,7 +370,7 @@ func TestHugeHeaderLists(t *testing.T) {
 			t.Run(target+"/"+name, func(t *testing.T) {
 				c, err := dial()
 				testutil.NoError(t, err)
-				defer func() { _ = c.Close() }() // it is over
+				defer func() { _ = c.Close() }() // best-effort cleanup
 				_ = c.SetDeadline(time.Now().Add(defaultTimeout))
 				f := http2.NewFramer(c, c)
 				_, err = io.WriteString(c, http2.ClientPreface)
@@ -385,17 +412,19 @@ func TestHugeHeaderLists(t *testing.T) {
 	if got := reached.Load(); got > 0 {
 		t.Errorf("%d requests have reached the pod", got)
 	}
-	// One list decoded would be 36 MB.
+	// A single decoded list would take 36 MB.
 	if grown := peakMemory(t, n) - before; grown > 32<<20 {
 		t.Errorf("the peak of memory has grown by %d MiB", grown>>20)
 	}
 }
 
-// manyReferences is a field of 3 KB once in full, and then 12,000 times as a reference of one byte.
+// hpackBomb returns a header block that contains a 3 KB header once as a
+// literal and then 12,000 times as a one-byte index reference.
 func hpackBomb(name string) []byte {
 	const size = 3000
 	b := hpack.AppendHuffmanString([]byte{0x40, 0x80 | byte(hpack.HuffmanEncodeLength(name))}, name)
-	b = append(b, 0x7f, (size-127)&0x7f|0x80, (size-127)>>7) // a length of 127 and more, without Huffman
+	// Length of 127 or more, no Huffman coding.
+	b = append(b, 0x7f, (size-127)&0x7f|0x80, (size-127)>>7)
 	b = append(b, strings.Repeat("c", size)...)
 	return append(b, bytes.Repeat([]byte{0x80 | 62}, 12_000)...)
 }
@@ -407,7 +436,7 @@ func repeatHeader(name, value string, n int) (pairs []string) {
 	return pairs
 }
 
-// peakMemory is the most resident memory that the proxy has had, in bytes.
+// peakMemory returns the proxy's peak resident memory in bytes.
 func peakMemory(t *testing.T, n *testEnv) int64 {
 	t.Helper()
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", n.proxy.PID()))
@@ -418,7 +447,9 @@ func peakMemory(t *testing.T, n *testEnv) int64 {
 	return kib << 10
 }
 
-// HTTP/1.1 heads without an end: what one may hold is bounded, and a bound that is passed ends the connection with an answer.
+// TestEndlessHeadersAreRejected verifies that the proxy limits the size of
+// HTTP/1.1 request lines, headers, chunk extensions and trailers, and sends a
+// 4xx response when a limit is exceeded.
 func TestEndlessHeadersAreRejected(t *testing.T) {
 	var reached atomic.Int64
 	n := startEnv(t, waypointSubject(t), "127.11.27", countingApp(&reached))
@@ -441,7 +472,7 @@ func TestEndlessHeadersAreRejected(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			c, err := net.Dial("tcp", addr)
 			testutil.NoError(t, err)
-			defer func() { _ = c.Close() }() // it is over
+			defer func() { _ = c.Close() }() // best-effort cleanup
 			_ = c.SetDeadline(time.Now().Add(defaultTimeout))
 			ended := make(chan string, 1)
 			go func() {
@@ -450,12 +481,14 @@ func TestEndlessHeadersAreRejected(t *testing.T) {
 					ended <- err.Error()
 					return
 				}
-				_ = resp.Body.Close() // the status is all that is looked at
+				_ = resp.Body.Close() // only the status is checked
 				ended <- resp.Status
 			}()
 			_, err = io.WriteString(c, head.first)
 			testutil.NoError(t, err)
-			const limit = 16 << 20 // socket buffers and a stream's window hold much less
+			// The limit is far more than the socket buffers and a stream's
+			// window can hold.
+			const limit = 16 << 20
 			sent := 0
 			for ; sent < limit && err == nil && len(ended) == 0; sent += len(head.then) {
 				_, err = io.WriteString(c, head.then)
@@ -471,8 +504,10 @@ func TestEndlessHeadersAreRejected(t *testing.T) {
 	stopBystander(t)
 }
 
-// A hundred requests that never end, each with nearly as long a head as is allowed, hold no more than that, and a client on another
-// connection is served.
+// TestIncompleteRequestsUseBoundedMemory sends 100 incomplete requests whose
+// headers are close to the size limit. It verifies that the proxy's memory
+// grows only in proportion to those headers, and that a client on another
+// connection is still served.
 func TestIncompleteRequestsUseBoundedMemory(t *testing.T) {
 	var reached atomic.Int64
 	n := startEnv(t, waypointSubject(t), "127.11.28", countingApp(&reached))
@@ -487,7 +522,7 @@ func TestIncompleteRequestsUseBoundedMemory(t *testing.T) {
 		_, err = io.WriteString(tunnel, head)
 		testutil.NoError(t, err)
 	}
-	time.Sleep(200 * time.Millisecond) // the bystander's turn
+	time.Sleep(200 * time.Millisecond) // let the bystander send requests
 	stopBystander(t)
 	if got := reached.Load(); got > 0 {
 		t.Errorf("%d requests have reached the pod", got)
@@ -497,7 +532,9 @@ func TestIncompleteRequestsUseBoundedMemory(t *testing.T) {
 	}
 }
 
-// Who connects and says nothing is cut off: before the handshake, and before the first SETTINGS.
+// TestSilentConnectionsTimeOut verifies that the proxy closes a connection on
+// which the client sends nothing, both before the TLS handshake and before the
+// first SETTINGS frame.
 func TestSilentConnectionsTimeOut(t *testing.T) {
 	t.Parallel()
 	n := startEnv(t, waypointSubject(t), "127.11.29", helloApp)
@@ -509,7 +546,7 @@ func TestSilentConnectionsTimeOut(t *testing.T) {
 			t.Parallel()
 			c, err := dial()
 			testutil.NoError(t, err)
-			defer func() { _ = c.Close() }() // it is over
+			defer func() { _ = c.Close() }() // best-effort cleanup
 			_ = c.SetReadDeadline(time.Now().Add(30 * time.Second))
 			if _, err := io.Copy(io.Discard, c); errors.Is(err, os.ErrDeadlineExceeded) {
 				t.Error("still open after 30 s; 10 s are allowed")

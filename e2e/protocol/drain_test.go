@@ -17,11 +17,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/lab/ztun"
 )
 
-// A waypoint is replaced under load, and no request is lost. Its clients' ztunnels hear a second after SIGTERM that the endpoint has gone, and until
-// then go on opening tunnels to it. They try nothing twice, and neither do the applications: they send POST.
+// TestDrainLosesNoRequests verifies that no request is lost when a waypoint is
+// replaced under load. The clients' ztunnels learn of the endpoint's removal
+// one second after SIGTERM, and keep opening tunnels to it until then. The
+// ztunnels do not retry, and neither do the applications, which send POST
+// requests.
 func TestDrainLosesNoRequests(t *testing.T) {
 	app := appFromHandler(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		body, _ := io.ReadAll(r.Body) // the answer shows what has come
+		body, _ := io.ReadAll(r.Body) // the response echoes the bytes read
 		_, _ = fmt.Fprintf(w, "got %s", body)
 	}))
 	old, next := startEnv(t, waypointSubject(t), "127.11.61", app), startEnv(t, waypointSubject(t), "127.11.62", app)
@@ -80,14 +83,15 @@ func sendPost(client *http.Client) error {
 		return err
 	}
 	body, err := io.ReadAll(resp.Body)
-	_ = resp.Body.Close() // read to its end
+	_ = resp.Body.Close() // the body has been read
 	if err == nil && (resp.StatusCode != http.StatusOK || string(body) != "got this") {
 		err = fmt.Errorf("%s: %q", resp.Status, body)
 	}
 	return err
 }
 
-// ztunnel is the client's side of HBONE as strict as the real one.
+// newZtunnelPool returns a client-side HBONE connection pool that is as strict
+// as a real ztunnel.
 func (n *testEnv) newZtunnelPool() *ztun.Pool {
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(n.ca.RootPEM)

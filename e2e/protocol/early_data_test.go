@@ -18,11 +18,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// tooEarly is how long a pod waits for what must not come.
+// earlyDataWait is how long a pod waits to confirm that no premature data
+// arrives.
 const earlyDataWait = 200 * time.Millisecond
 
-// What a client sends behind a request to change protocols reaches the pod only when that has agreed (CVE-2025-64763): else a pod that
-// does not know upgrades would take it for a request that no policy has seen.
+// TestEarlyDataWaitsForUpgrade verifies that data sent after an upgrade request
+// reaches the pod only once the pod has accepted the upgrade (CVE-2025-64763).
+// Otherwise, a pod that does not support upgrades would treat the data as a
+// request that no policy has checked.
 func TestEarlyDataWaitsForUpgrade(t *testing.T) {
 	const smuggled = "GET /smuggled HTTP/1.1\r\nHost: helloworld\r\n\r\n"
 	for name, tc := range map[string]struct {
@@ -37,7 +40,7 @@ func TestEarlyDataWaitsForUpgrade(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			got := make(chan string, 4)
 			n := startEnv(t, waypointSubject(t), tc.network, func(c net.Conn) {
-				defer func() { _ = c.Close() }() // it is over
+				defer func() { _ = c.Close() }() // best-effort cleanup
 				r := bufio.NewReader(c)
 				req, err := http.ReadRequest(r)
 				if err != nil {
@@ -53,7 +56,7 @@ func TestEarlyDataWaitsForUpgrade(t *testing.T) {
 					got <- "too early: " + string(b)
 					return
 				}
-				_, _ = io.WriteString(c, tc.response) // what fails the client sees
+				_, _ = io.WriteString(c, tc.response) // the client detects a failure
 				_ = c.SetReadDeadline(time.Now().Add(defaultTimeout))
 				rest := make([]byte, len(tc.wantData))
 				_, err = io.ReadFull(r, rest)
@@ -73,7 +76,7 @@ func TestEarlyDataWaitsForUpgrade(t *testing.T) {
 			}
 			resp, err := http.ReadResponse(bufio.NewReader(c), nil)
 			testutil.NoError(t, err)
-			_ = resp.Body.Close() // the status is all that counts
+			_ = resp.Body.Close() // only the status is checked
 			if want := tc.response[9:12]; resp.Status[:3] != want {
 				t.Errorf("status %s, want %s", resp.Status, want)
 			}
@@ -81,7 +84,9 @@ func TestEarlyDataWaitsForUpgrade(t *testing.T) {
 	}
 }
 
-// The proxy's own CONNECT to a pod is followed by nothing until the pod has said 200, however much the client has sent already.
+// TestEarlyDataWaitsForConnectResponse verifies that the proxy sends no data
+// after its own CONNECT until the pod has responded with 200, however much the
+// client has already sent.
 func TestEarlyDataWaitsForConnectResponse(t *testing.T) {
 	var early, tunnels atomic.Int64
 	app := transferApp(t)
@@ -105,7 +110,8 @@ func TestEarlyDataWaitsForConnectResponse(t *testing.T) {
 	}
 }
 
-// Trailers are held to the limits of heads: who sends more loses the stream, and the connection goes on.
+// TestHugeTrailers verifies that the header size limits also apply to trailers.
+// A stream that exceeds them is reset, and the connection stays open.
 func TestHugeTrailers(t *testing.T) {
 	var reached atomic.Int64
 	n := startEnv(t, waypointSubject(t), "127.11.46", countingApp(&reached))
@@ -115,7 +121,7 @@ func TestHugeTrailers(t *testing.T) {
 		t.Run(target, func(t *testing.T) {
 			c, err := dial()
 			testutil.NoError(t, err)
-			defer func() { _ = c.Close() }() // it is over
+			defer func() { _ = c.Close() }() // best-effort cleanup
 			_ = c.SetDeadline(time.Now().Add(defaultTimeout))
 			f := http2.NewFramer(c, c)
 			_, err = io.WriteString(c, http2.ClientPreface)
@@ -141,7 +147,8 @@ func TestHugeTrailers(t *testing.T) {
 		})
 	}
 	stopBystander(t)
-	if grown := peakMemory(t, n) - before; grown > 32<<20 { // one list decoded would be 36 MB
+	// A single decoded list would take 36 MB.
+	if grown := peakMemory(t, n) - before; grown > 32<<20 {
 		t.Errorf("the peak of memory has grown by %d MiB", grown>>20)
 	}
 }

@@ -18,11 +18,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// hugeStreams is more than ztunnel's window for a connection has room for: four of them fill it.
+// hugeStreamCount is the number of large streams per test. Four are enough to
+// fill ztunnel's connection window.
 const hugeStreamCount = 10
 
-// Downloads that nobody reads do not stand in the way of what else is on their HBONE connection, although the client gives credit only
-// for what has been read; nor do downloads that are read as fast as they come.
+// TestDownloadsDoNotBlockOtherTunnels verifies that large downloads do not
+// block other tunnels on the same HBONE connection, whether they are unread or
+// read at full speed. The client grants flow-control credit only for data that
+// has been read.
 func TestDownloadsDoNotBlockOtherTunnels(t *testing.T) {
 	var moved atomic.Int64
 	app := transferApp(t)
@@ -44,7 +47,8 @@ func TestDownloadsDoNotBlockOtherTunnels(t *testing.T) {
 				huge, err := c.OpenTunnel()
 				testutil.NoError(t, err)
 				if read {
-					go func() { _ = huge.Do(target.Get("/download", largeBodySize)) }() // for as long as the test takes
+					// Runs until the test ends.
+					go func() { _ = huge.Do(target.Get("/download", largeBodySize)) }()
 					continue
 				}
 				testutil.NoError(t, runWithTimeout(huge.Reset, func() error {
@@ -70,8 +74,10 @@ func TestDownloadsDoNotBlockOtherTunnels(t *testing.T) {
 	}
 }
 
-// Clients that keep their connections go on beside downloads that nobody reads, for longer than it takes until a ztunnel gives any of their
-// tunnels credit.
+// TestUnreadDownloadsDoNotStallKeepAliveClients verifies that keep-alive
+// clients make progress on a connection that also carries unread downloads. The
+// clients keep going past the point at which ztunnel first grants their tunnels
+// more flow-control credit.
 func TestUnreadDownloadsDoNotStallKeepAliveClients(t *testing.T) {
 	const clients, requests, late = 8, 5000, time.Second
 	n := startEnv(t, waypointSubject(t), "127.11.47", transferApp(t))
@@ -128,8 +134,10 @@ func TestUnreadDownloadsDoNotStallKeepAliveClients(t *testing.T) {
 	}
 }
 
-// Uploads that the pod does not read do not stand in the way of what else goes over the proxy's connection to it, whichever client it
-// is from. The pod gives credit only for what its application has read.
+// TestUnreadUploadsDoNotBlockOtherTunnels verifies that uploads that the pod
+// does not read do not block other requests, from any client, on the proxy's
+// connection to that pod. The pod grants flow-control credit only for data that
+// its application has read.
 func TestUnreadUploadsDoNotBlockOtherTunnels(t *testing.T) {
 	stalled := make(chan struct{}, hugeStreamCount)
 	mux := http.NewServeMux()
@@ -155,14 +163,16 @@ func TestUnreadUploadsDoNotBlockOtherTunnels(t *testing.T) {
 	testutil.NoError(t, err)
 	another, err := n.openTunnel(n.dialHBONE())
 	testutil.NoError(t, err)
-	testutil.NoError(t, smallRoundTrip(same)) // has a tunnel to the pod from now on; one that is needed while the connection's output is full would get another connection
+	// Open the upstream tunnel now. A tunnel that is needed while the
+	// connection's output is full would get another connection.
+	testutil.NoError(t, smallRoundTrip(same))
 	var sent atomic.Int64
 	for _, c := range huge {
 		go func() {
 			for {
 				k, err := c.Write(bodyPattern)
 				if sent.Add(int64(k)); err != nil {
-					return // the test is over
+					return // the test has ended
 				}
 			}
 		}()
@@ -177,9 +187,11 @@ func TestUnreadUploadsDoNotBlockOtherTunnels(t *testing.T) {
 	}
 }
 
-// untilStill calls ask again and again, until what others move has stood still for a hundred times.
+// repeatUntilStalled calls sendRequests repeatedly until the background
+// transfers, whose bytes are counted in moved, have made no progress for 100
+// consecutive calls.
 func repeatUntilStalled(moved *atomic.Int64, sendRequests func()) {
-	const own = 4 << 10 // bytes that ask may move itself
+	const own = 4 << 10 // bytes that sendRequests itself may move
 	for still := 0; still < 100; still++ {
 		before := moved.Load()
 		sendRequests()
@@ -189,7 +201,8 @@ func repeatUntilStalled(moved *atomic.Int64, sendRequests func()) {
 	}
 }
 
-// inTime ends a tunnel in which what is small does not come.
+// runWithTimeout runs do and calls reset to abort its tunnel if do takes longer
+// than a minute.
 func runWithTimeout(reset func(), do func() error) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 6*defaultTimeout)
 	defer cancel()

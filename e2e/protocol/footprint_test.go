@@ -11,14 +11,18 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// What docs/concepts/memory.md promises, in bytes: the measured values and a third more.
+// These are the memory costs, in bytes, that docs/concepts/memory.md promises.
+// Each is the measured value plus one third.
 const (
-	maxBytesPerConnection = 48 << 10 // an HBONE connection of a client
-	maxBytesPerIdleTunnel = 3 << 10  // that has had a request, and none for two seconds
-	maxBytesPerRequest    = 40 << 10 // under way: its tunnel, its stream to the pod, the buffers and stacks of a slow one
+	maxBytesPerConnection = 48 << 10 // a downstream HBONE connection
+	maxBytesPerIdleTunnel = 3 << 10  // idle for two seconds after a request
+	// maxBytesPerRequest covers a slow in-flight request with its tunnel,
+	// upstream stream, buffers and goroutine stacks.
+	maxBytesPerRequest = 40 << 10
 )
 
-// What a connection, an idle tunnel and a request under way cost is what the documentation says.
+// TestMemoryFootprint verifies that a connection, an idle tunnel and an
+// in-flight request use no more memory than documented.
 func TestMemoryFootprint(t *testing.T) {
 	t.Parallel()
 	n := startEnvWithEdit(t, waypointSubject(t), "127.11.58", transferApp(t), removeRBACFilters)
@@ -34,7 +38,7 @@ func TestMemoryFootprint(t *testing.T) {
 		testutil.NoError(t, smallRoundTrip(warm))
 	}
 	const conns, tunnels, requests = 100, 50, 500
-	idle := func() { time.Sleep(4 * time.Second) } // until goroutines have been given back
+	idle := func() { time.Sleep(4 * time.Second) } // until idle goroutines are released
 	var hs []*hbonepeer.Conn
 	open := func(each int) (all []message.Conn) {
 		for _, h := range hs {

@@ -22,14 +22,15 @@ import (
 	"github.com/summerwind/h2spec/spec"
 )
 
-// exception is a case of h2spec that does not pass, and need not.
+// An h2specException is an h2spec case that is allowed not to pass.
 type h2specException struct {
-	id      string // "http2/5.1.1/2": h2spec's name of the case
-	outcome string // how it ends: "skipped", or a part of h2spec's complaint
-	reason  string // the words of RFC 9113 that allow it
+	id      string // h2spec's case ID, such as "http2/5.1.1/2"
+	outcome string // "skipped", or part of h2spec's error
+	reason  string // the text of RFC 9113 that allows it
 }
 
-// onHBONE and inTunnel are all exceptions.
+// hboneExceptions and tunnelExceptions list all h2spec exceptions for the HBONE
+// port and for HTTP/2 inside a tunnel.
 var (
 	hboneExceptions  = []h2specException{}
 	tunnelExceptions = []h2specException{{
@@ -42,11 +43,13 @@ var (
 	}}
 )
 
-// Every case of h2spec, with the strict ones, on the HBONE port.
+// TestH2specOnTheHBONEPort runs every h2spec case, including the strict ones,
+// on the HBONE port.
 //
-// What h2spec asks for is not CONNECT, and nothing else has a route there: the answer would be a 404 without a body, before the
-// request has ended. Nine cases need a body in the answer or a request that is still under way. So one route more leads to the
-// service.
+// That port has a route only for CONNECT, which h2spec does not send. Its
+// requests would get a 404 without a body before they are complete. Nine cases
+// need a response body or a request that is still in flight, so the test adds a
+// route to the service.
 func TestH2specOnTheHBONEPort(t *testing.T) {
 	n := startEnvWithEdit(t, waypointSubject(t), "127.11.21", helloApp, func(r *testmesh.Resources) {
 		removeRBACFilters(r)
@@ -76,15 +79,17 @@ func TestH2specOnTheHBONEPort(t *testing.T) {
 	runH2spec(t, c, hboneExceptions)
 }
 
-// The same on HTTP/2 that a client speaks inside its tunnel, with an HTTP/1.1 server at the far end.
+// TestH2specInsideATunnel runs every h2spec case on HTTP/2 inside a tunnel,
+// with an HTTP/1.1 server as the upstream.
 func TestH2specInsideATunnel(t *testing.T) {
 	n := startEnv(t, waypointSubject(t), "127.11.22", helloApp)
 	addr := n.startForwarder()
 	runH2spec(t, &config.Config{Host: addr.Addr().String(), Port: int(addr.Port())}, tunnelExceptions)
 }
 
-// runH2spec runs each case on a connection of its own. h2spec's own runner prints to standard output and ends the process when
-// it cannot connect; the cases are all that is used of it.
+// runH2spec runs each h2spec case on a separate connection. It does not use
+// h2spec's runner, which prints to standard output and exits the process if it
+// cannot connect.
 func runH2spec(t *testing.T, c *config.Config, exceptions []h2specException) {
 	c.Path, c.Timeout, c.MaxHeaderLen, c.Strict = "/", 3*time.Second, 4000, true
 	count, seen := 0, map[string]bool{}
@@ -110,7 +115,8 @@ func runH2spec(t *testing.T, c *config.Config, exceptions []h2specException) {
 	}
 }
 
-// eachCase calls f for the cases of a group, in h2spec's order, with their names.
+// forEachH2specCase calls f with the ID of each case in g and its subgroups, in
+// h2spec's order.
 func forEachH2specCase(g *spec.TestGroup, f func(id string, tc *spec.TestCase)) {
 	for i, tc := range slices.Concat(g.Tests, g.StrictTests) {
 		f(fmt.Sprintf("%s/%d", g.ID(), i+1), tc)
@@ -121,12 +127,12 @@ func forEachH2specCase(g *spec.TestGroup, f func(id string, tc *spec.TestCase)) 
 }
 
 func runH2specCase(c *config.Config, tc *spec.TestCase) error {
-	own := *c // it is written to
+	own := *c // h2spec modifies the config
 	conn, err := spec.Dial(&own)
 	if err != nil {
 		return fmt.Errorf("connect: %w", err)
 	}
-	defer func() { _ = conn.Close() }() // most cases end with it closed
+	defer func() { _ = conn.Close() }() // most cases close the connection
 	return tc.Run(&own, conn)
 }
 
@@ -148,17 +154,20 @@ func checkH2specResult(t *testing.T, id string, tc *spec.TestCase, err error, ex
 	}
 }
 
-// httpApp is the application: it answers anything with a body.
+// helloApp is a pod application that responds to every request with a short
+// body.
 func helloApp(c net.Conn) {
 	l := &singleConnListener{conns: make(chan net.Conn, 1)}
 	l.conns <- c
 	_ = (&http.Server{ReadHeaderTimeout: defaultTimeout,
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			fmt.Fprint(w, "hello\n")
-		})}).Serve(l) // ends with the process, as l does
+		})}).Serve(l) // runs until the process exits
 }
 
-// oneConn is a listener for one connection. It never ends: the connection's goroutine belongs to the server.
+// A singleConnListener is a [net.Listener] that yields one connection. Later
+// calls to Accept block forever, so that the server keeps serving that
+// connection.
 type singleConnListener struct{ conns chan net.Conn }
 
 func (l *singleConnListener) Accept() (net.Conn, error) { return <-l.conns, nil }

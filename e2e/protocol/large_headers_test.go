@@ -13,8 +13,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// Long heads that never end, or whose requests are never answered, hold no more than a part of a small proxy's memory, however many there
-// are; and a client that asks for little is answered beside them.
+// TestLargeHeadersStayWithinMemoryLimit sends many large header blocks that are
+// incomplete or whose requests never get a response. It verifies that a proxy
+// with little memory stays within its limit and still serves another client's
+// small requests.
 func TestLargeHeadersStayWithinMemoryLimit(t *testing.T) {
 	for name, tc := range map[string]struct {
 		network string
@@ -32,7 +34,7 @@ func TestLargeHeadersStayWithinMemoryLimit(t *testing.T) {
 			memory := watchMemory(t, n)
 			stopBystander := startBystander(t, n)
 			tc.attack(t, n)
-			time.Sleep(500 * time.Millisecond) // the bystander's turn
+			time.Sleep(500 * time.Millisecond) // let the bystander send requests
 			stopBystander(t)
 			if peak := memory(); peak > maxAnonymousMemory {
 				t.Errorf("%.1f MB of memory, which is more than %.1f MB", float64(peak)/1e6,
@@ -42,7 +44,8 @@ func TestLargeHeadersStayWithinMemoryLimit(t *testing.T) {
 	}
 }
 
-// halfHeads begins 1,800 requests, 90 MB of heads.
+// sendPartialHTTP1Headers starts 1,800 HTTP/1.1 requests with incomplete
+// headers, 90 MB in total.
 func sendPartialHTTP1Headers(t *testing.T, n *testEnv) {
 	head := "GET / HTTP/1.1\r\nHost: a\r\n" + strings.Repeat("X: "+strings.Repeat("a", 1021)+"\r\n", 50)
 	for range 20 {
@@ -50,14 +53,17 @@ func sendPartialHTTP1Headers(t *testing.T, n *testEnv) {
 		for range 90 {
 			tunnel, err := n.openTunnel(h)
 			testutil.NoError(t, err)
-			_, _ = io.WriteString(tunnel, head) // may be refused
+			_, _ = io.WriteString(tunnel, head) // the proxy may reject the request
 		}
 	}
 }
 
-// halfHeads2 begins 1,800 requests of HTTP/2, 210 MB of heads: each a field in eight frames that never ends.
+// sendPartialHTTP2Headers starts 1,800 HTTP/2 requests with incomplete headers,
+// 210 MB in total. Each request has one header that spans eight frames and is
+// never completed.
 func sendPartialHTTP2Headers(t *testing.T, n *testEnv) {
-	field := append([]byte{0x10, 1, 'x', 0x7f, 0xff, 0xff, 0x3f}, largeHeaderValue...) // a value of a megabyte
+	// Announces a 1 MB value.
+	field := append([]byte{0x10, 1, 'x', 0x7f, 0xff, 0xff, 0x3f}, largeHeaderValue...)
 	for range 20 {
 		writeStreamsInManyTunnels(t, n, func(f *http2.Framer, id uint32) error {
 			switch {
@@ -71,14 +77,16 @@ func sendPartialHTTP2Headers(t *testing.T, n *testEnv) {
 	}
 }
 
-// unanswered makes 9,000 requests in 90 tunnels, 130 MB of heads.
+// sendLargeHeaderRequests sends 9,000 requests that get no response over 90
+// tunnels, with 130 MB of headers in total.
 func sendLargeHeaderRequests(t *testing.T, n *testEnv) {
 	writeStreamsInManyTunnels(t, n, func(f *http2.Framer, id uint32) error {
 		return writeRequestHeaders(f, id, "/wait", "x", largeHeaderValue)
 	})
 }
 
-// withTrailers is unanswered with the same bytes in trailers.
+// sendLargeTrailerRequests is like sendLargeHeaderRequests but sends the bytes
+// in trailers.
 func sendLargeTrailerRequests(t *testing.T, n *testEnv) {
 	writeStreamsInManyTunnels(t, n, func(f *http2.Framer, id uint32) error {
 		return errors.Join(writeRequestHeaders(f, id, "/wait"), f.WriteHeaders(http2.HeadersFrameParam{
@@ -87,7 +95,8 @@ func sendLargeTrailerRequests(t *testing.T, n *testEnv) {
 	})
 }
 
-// long makes a frame of HEADERS as long as frames may be.
+// largeHeaderValue is a header value that nearly fills a HEADERS frame of the
+// maximum size.
 var largeHeaderValue = strings.Repeat("a", 14_500)
 
 func writeStreamsInManyTunnels(t *testing.T, n *testEnv, request func(f *http2.Framer, id uint32) error) {

@@ -22,24 +22,30 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// What TestMemoryAtTheEdge asks of a proxy at the same time.
+// These constants define the concurrent load of
+// TestMixedLoadStaysWithinMemoryLimit.
 const (
 	smallMemoryLimit = "64MiB" // GOMEMLIMIT
-	// edgeMost is the most anonymous memory that the proxy may have at any time, in bytes: the limit, and 16 MiB for what Go does not
-	// count (the binary's variables, threads) or does not get hold of at once. The pages of the binary that are only read are not
-	// in it: they are the file's, and the kernel takes them when it wants.
+	// maxAnonymousMemory is the maximum anonymous memory, in bytes, that the
+	// proxy may use at any time. It is smallMemoryLimit plus 16 MiB for memory
+	// that Go does not count (the binary's variables, threads) or cannot
+	// reclaim immediately. It excludes the read-only pages of the binary, which
+	// are file-backed and which the kernel can evict.
 	maxAnonymousMemory = 80 << 20
 
-	idleConnCount, idleTunnelsPerConn = 100, 99 // idle ones
-	largeBodiesPerKind                = 8       // of each kind
+	idleConnCount, idleTunnelsPerConn = 100, 99 // 9,900 idle tunnels in total
+	largeBodiesPerKind                = 8       // for download, upload and echo
 	largeBodySize                     = 150_000_000
-	slowTransfersPerKind              = 4 // of each kind
+	slowTransfersPerKind              = 4 // for each kind of slow reader and writer
 	partialRequestCount               = 1000
 )
 
-// A proxy with 64 MiB holds 9,900 idle tunnels, carries 24 bodies of 150 MB, waits for readers and writers that are slow, on the
-// client's side and on the pod's, and for a thousand requests that do not go on; and whoever asks for little meanwhile gets it.
-// Nothing is lost: whatever has waited goes on in the end.
+// TestMixedLoadStaysWithinMemoryLimit runs a proxy with 64 MiB that
+// concurrently holds 9,900 idle tunnels, carries 24 bodies of 150 MB, serves
+// slow readers and writers both downstream and upstream, and waits on a
+// thousand incomplete requests. It verifies that small requests succeed
+// meanwhile, and that every idle tunnel and incomplete request still works
+// afterward.
 func TestMixedLoadStaysWithinMemoryLimit(t *testing.T) {
 	t.Parallel()
 	n := startEnvWithEdit(t, waypointSubject(t), "127.11.40", transferApp(t), removeRBACFilters,
@@ -64,7 +70,9 @@ func TestMixedLoadStaysWithinMemoryLimit(t *testing.T) {
 				if err := transferLargeBody(c, path); err != nil {
 					return fmt.Errorf("%s: %w", path, err)
 				}
-				_ = c.Close() // after an answer that came before the request's end, the waypoint has closed it already, as Envoy does
+				// Like Envoy, the waypoint has already closed the tunnel if the
+				// response completed before the request did.
+				_ = c.Close()
 				return nil
 			})
 		}
@@ -94,7 +102,8 @@ func TestMixedLoadStaysWithinMemoryLimit(t *testing.T) {
 	}
 }
 
-// watchMemory looks at the proxy's memory until the function that it returns is called; that one gives the most that was seen.
+// watchMemory samples the proxy's anonymous memory until the returned function
+// is called. That function returns the highest sample in bytes.
 func watchMemory(t *testing.T, n *testEnv) (peak func() int64) {
 	t.Helper()
 	end, done := make(chan struct{}), make(chan int64, 1)
@@ -120,7 +129,8 @@ func watchMemory(t *testing.T, n *testEnv) (peak func() int64) {
 	return func() int64 { close(end); return <-done }
 }
 
-// idleTunnels opens the idle tunnels, each with a request done.
+// openIdleTunnels opens idleTunnelsPerConn tunnels on each of idleConnCount
+// connections, and completes one request on each tunnel.
 func (n *testEnv) openIdleTunnels(t *testing.T) []message.Conn {
 	t.Helper()
 	var mu sync.Mutex
@@ -149,7 +159,7 @@ func (n *testEnv) openIdleTunnels(t *testing.T) []message.Conn {
 	return all
 }
 
-// unfinished is a request that has stopped half-way.
+// A partialRequest is a request of which only the beginning has been sent.
 type partialRequest struct {
 	message.Conn
 	unsent string
@@ -162,7 +172,8 @@ func (u *partialRequest) finish() error {
 	return readSmallResponse(u)
 }
 
-// halfOpen sends the beginning of requests: every other one stops within its head, the rest within the body.
+// sendPartialRequests sends the beginning of partialRequestCount requests. Half
+// of them stop within the headers, and half within the body.
 func (n *testEnv) sendPartialRequests(t *testing.T) (all []*partialRequest) {
 	t.Helper()
 	const perConn = 90
@@ -184,7 +195,7 @@ func (n *testEnv) sendPartialRequests(t *testing.T) (all []*partialRequest) {
 	return all
 }
 
-// slowOnes are transfers that take their time until the test ends.
+// slowTransfers tracks slow transfers that run until the test ends.
 type slowTransfers struct {
 	names      []string
 	bytesMoved []*atomic.Int64
@@ -196,7 +207,8 @@ const (
 	slowPause     = 50 * time.Millisecond
 )
 
-// slowOnes begins transfers of which one side is slow: the client that reads or writes, the pod that reads or writes.
+// startSlowTransfers starts transfers in which one side is slow: a client that
+// reads or writes slowly, or a pod that reads or writes slowly.
 func (n *testEnv) startSlowTransfers(t *testing.T) *slowTransfers {
 	t.Helper()
 	s := &slowTransfers{firstErr: make(chan error, 1)}
@@ -257,7 +269,8 @@ func (s *slowTransfers) progress() []int64 {
 	return out
 }
 
-// check tells whether all of them have moved on, and that none is broken.
+// checkProgress fails the test if any transfer has failed or has made no
+// progress since the byte counts in before were taken.
 func (s *slowTransfers) checkProgress(t *testing.T, before []int64) {
 	t.Helper()
 	select {
@@ -272,7 +285,10 @@ func (s *slowTransfers) checkProgress(t *testing.T, before []int64) {
 	}
 }
 
-// bystanders ask for little all the time, in a tunnel that stays and in new ones, over a connection of their own.
+// startBystanders starts two clients on a separate connection that continuously
+// send small requests. One reuses a tunnel, and the other opens a new tunnel
+// for each request. The returned function stops them and returns the request
+// count and the highest latency.
 func (n *testEnv) startBystanders(t *testing.T) (stop func() (requests int64, worst time.Duration)) {
 	t.Helper()
 	h := n.dialHBONE()
@@ -317,7 +333,7 @@ func (n *testEnv) startBystanders(t *testing.T) (stop func() (requests int64, wo
 	}
 }
 
-// ask sends a small request and takes the answer.
+// smallRoundTrip sends a request for /small on c and checks the response.
 func smallRoundTrip(c message.Conn) error {
 	if _, err := io.WriteString(c, "GET /small HTTP/1.1\r\nHost: helloworld\r\n\r\n"); err != nil {
 		return err
@@ -325,7 +341,8 @@ func smallRoundTrip(c message.Conn) error {
 	return readSmallResponse(c)
 }
 
-// answered takes a small answer. It waits for it as long as anything may take.
+// readSmallResponse reads and checks the response to a request for /small. It
+// resets the tunnel if the response takes longer than a minute.
 func readSmallResponse(c message.Conn) error {
 	late := time.AfterFunc(6*defaultTimeout, func() { c.Reset(message.Cancel) })
 	defer late.Stop()
@@ -340,7 +357,8 @@ func readSmallResponse(c message.Conn) error {
 	return errors.Join(err, resp.Body.Close())
 }
 
-// pattern is what bodies are made of; its length is no multiple of any buffer's.
+// bodyPattern is the byte sequence that is repeated to form bodies. Its length
+// is not a multiple of any buffer size.
 var bodyPattern = func() []byte {
 	b := make([]byte, 65_521)
 	for i := range b {
@@ -349,7 +367,8 @@ var bodyPattern = func() []byte {
 	return b
 }()
 
-// begin sends the head of a request with a body's length, whichever way the body goes.
+// beginLargeTransfer writes the request headers for path: a GET for a download,
+// or otherwise a POST with a Content-Length of largeBodySize.
 func beginLargeTransfer(c io.Writer, path string) error {
 	method := "GET"
 	length := ""
@@ -360,7 +379,8 @@ func beginLargeTransfer(c io.Writer, path string) error {
 	return err
 }
 
-// transfer sends or takes a whole body, or both at once, and compares what comes.
+// transferLargeBody downloads, uploads or echoes a whole large body, depending
+// on path, and verifies the result.
 func transferLargeBody(c message.Conn, path string) error {
 	if err := beginLargeTransfer(c, path); err != nil {
 		return err
@@ -412,19 +432,20 @@ func readPattern(r io.Reader) error {
 	return nil
 }
 
-// pageLength is an answer of a usual size.
+// pageLength is the size in bytes of a typical response body.
 const pageLength = 50_000
 
-// edgeApp is the application in the pod.
+// transferApp returns a pod application that serves small responses and large
+// or slow transfers.
 func transferApp(t *testing.T) func(net.Conn) {
 	mux := http.NewServeMux()
 	mux.HandleFunc("/small", func(w http.ResponseWriter, r *http.Request) {
-		_, _ = io.Copy(io.Discard, r.Body) // what fails here the client sees
+		_, _ = io.Copy(io.Discard, r.Body) // the client detects a failure
 		_, _ = io.WriteString(w, "small")
 	})
 	mux.HandleFunc("/page", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Length", strconv.Itoa(pageLength))
-		_, _ = w.Write(bodyPattern[:pageLength]) // as above
+		_, _ = w.Write(bodyPattern[:pageLength]) // the client detects a failure
 	})
 	mux.HandleFunc("/download", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Length", strconv.Itoa(largeBodySize))
@@ -438,7 +459,7 @@ func transferApp(t *testing.T) func(net.Conn) {
 		_, _ = io.WriteString(w, strconv.Itoa(largeBodySize))
 	})
 	mux.HandleFunc("/echo", func(w http.ResponseWriter, r *http.Request) {
-		_ = http.NewResponseController(w).EnableFullDuplex() // else the client sees that nothing comes back
+		_ = http.NewResponseController(w).EnableFullDuplex() // the client detects a failure
 		w.Header().Set("Content-Length", strconv.Itoa(largeBodySize))
 		_, _ = io.Copy(w, r.Body)
 	})
@@ -465,17 +486,19 @@ func transferApp(t *testing.T) func(net.Conn) {
 	return appFromHandler(t, mux)
 }
 
-// served makes an application of a handler.
+// appFromHandler returns a pod application that serves h on each connection
+// passed to it.
 func appFromHandler(t *testing.T, h http.Handler) func(net.Conn) {
 	l := &chanListener{conns: make(chan net.Conn), closed: make(chan struct{})}
 	server := &http.Server{Handler: h, ReadHeaderTimeout: time.Minute}
 	done := make(chan struct{})
-	go func() { defer close(done); _ = server.Serve(l) }() // ends with Close
+	go func() { defer close(done); _ = server.Serve(l) }() // returns after Close
 	t.Cleanup(func() { _ = server.Close(); <-done })
 	return l.deliver
 }
 
-// handed is a listener for connections that come from elsewhere.
+// A chanListener is a [net.Listener] that accepts the connections passed to its
+// deliver method.
 type chanListener struct {
 	conns  chan net.Conn
 	closed chan struct{}
@@ -485,7 +508,7 @@ func (l *chanListener) deliver(c net.Conn) {
 	select {
 	case l.conns <- c:
 	case <-l.closed:
-		_ = c.Close() // the test is over
+		_ = c.Close() // the test has ended
 	}
 }
 

@@ -24,11 +24,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// crowdMost is the most anonymous memory that the proxy may have with GOMEMLIMIT=64MiB, whoever does what: the limit less a tenth.
+// overloadMaxMemory is the maximum anonymous memory, in bytes, that the proxy
+// may use with GOMEMLIMIT=64MiB under any load. It is 90% of the limit.
 const overloadMaxMemory = 64 << 20 * 9 / 10
 
-// Each case of docs/concepts/memory.md's formula, driven beyond what a proxy with 64 MiB has room for by one client. The proxy keeps to its limit,
-// and another client, which has another address and another identity, notices nothing.
+// TestOverloadStaysWithinMemoryLimit has one client drive each term of the
+// formula in docs/concepts/memory.md beyond the capacity of a proxy with 64
+// MiB. It verifies that the proxy stays within its limit, and that a client
+// with another address and identity is still served.
 func TestOverloadStaysWithinMemoryLimit(t *testing.T) {
 	for i, tc := range []struct {
 		name     string
@@ -60,7 +63,7 @@ func TestOverloadStaysWithinMemoryLimit(t *testing.T) {
 			memory := watchMemory(t, n)
 			stopOtherClient := n.startOtherClient(t)
 			testutil.NoError(t, tc.overload(n))
-			time.Sleep(3 * time.Second) // as it is from now on
+			time.Sleep(3 * time.Second) // observe the steady state
 			requests, failed, worst := stopOtherClient()
 			t.Logf("the other client asked %d times, the slowest answer took %v; %d times it got none", requests,
 				worst, len(failed))
@@ -74,7 +77,10 @@ func TestOverloadStaysWithinMemoryLimit(t *testing.T) {
 	}
 }
 
-// otherClient asks for little all the time, each time in a new tunnel, and every tenth time over a new connection.
+// startOtherClient starts a client with a separate address and identity that
+// continuously sends small requests. Each request uses a new tunnel, and every
+// tenth request uses a new connection. The returned function stops the client
+// and returns its request count, its errors and its highest latency.
 func (n *testEnv) startOtherClient(t *testing.T) (stop func() (requests int, failed []error, worst time.Duration)) {
 	t.Helper()
 	id, err := n.ca.Issue("default", "other")
@@ -86,7 +92,7 @@ func (n *testEnv) startOtherClient(t *testing.T) (stop func() (requests int, fai
 		if err != nil {
 			return fmt.Errorf("tunnel: %w", err)
 		}
-		defer c.Close() //nolint:errcheck // what counts is the answer
+		defer c.Close() //nolint:errcheck // only the response matters
 		return smallRoundTrip(c)
 	}
 	ended, done := make(chan struct{}), make(chan struct{})
@@ -131,8 +137,10 @@ func (n *testEnv) startOtherClient(t *testing.T) (stop func() (requests int, fai
 	}
 }
 
-// crowd opens so many tunnels, over connections of 90 each, and does something in each: as soon as it is open, or in all of them at the same
-// time. What is refused does not come again.
+// openManyTunnels opens size tunnels, 90 per connection, and runs do on each in
+// a new goroutine. If together is true, do starts on all tunnels after the last
+// one has opened; otherwise it starts as soon as each tunnel is open. Rejected
+// tunnels are not retried.
 func (n *testEnv) openManyTunnels(size int, together bool, do func(message.Conn)) error {
 	const perConn = 90
 	var mu sync.Mutex
@@ -168,7 +176,9 @@ func (n *testEnv) openManyTunnels(size int, together bool, do func(message.Conn)
 	return err
 }
 
-// leanConn is an HBONE connection that takes little of this process's memory: its tunnels may be sent 16 KiB, where a ztunnel's have 4 MiB.
+// dialLeanConn opens an HBONE connection that uses little memory in the test
+// process. Its tunnels have a receive window of 16 KiB, whereas ztunnel uses 4
+// MiB.
 func (n *testEnv) dialLeanConn() (*h2.Conn, error) {
 	raw, err := n.dialTLS()
 	if err != nil {
@@ -193,11 +203,12 @@ func (n *testEnv) openLeanTunnel(c *h2.Conn) (message.Conn, error) {
 	return hbone.Connect(ctx, s, n.config.Authority(), nil, false)
 }
 
-// takeSlowly asks for a long body and takes a kilobyte of it each second.
+// slowDownloader returns a function that requests a large body at path and
+// reads 1 KiB of it per second.
 func slowDownloader(path string) func(message.Conn) {
 	return func(c message.Conn) {
 		if beginLargeTransfer(c, path) != nil {
-			return // refused
+			return // the proxy rejected the tunnel
 		}
 		for p := make([]byte, 1<<10); ; time.Sleep(time.Second) {
 			if _, err := c.Read(p); err != nil {
@@ -207,53 +218,58 @@ func slowDownloader(path string) func(message.Conn) {
 	}
 }
 
-// sendToNobody sends a long body that the pod does not read.
+// sendUnreadUpload sends a large request body that the pod does not read.
 func sendUnreadUpload(c message.Conn) {
 	if beginLargeTransfer(c, "/deaf") == nil {
-		_ = writePattern(c) // waits until the end of the test
+		_ = writePattern(c) // blocks until the test ends
 	}
 }
 
-// askNobody sends a request that the pod never answers, with a body of which it reads nothing.
+// sendUnansweredRequest sends a request to which the pod never responds and
+// whose body the pod does not read.
 func sendUnansweredRequest(c message.Conn) {
-	_, _ = io.WriteString(c, "POST /deaf HTTP/1.1\r\nHost: helloworld\r\nContent-Length: 1000\r\n\r\n0123456789") // it may be refused
+	// The proxy may reject the request.
+	_, _ = io.WriteString(c, "POST /deaf HTTP/1.1\r\nHost: helloworld\r\nContent-Length: 1000\r\n\r\n0123456789")
 	_ = c.(interface{ Await() error }).Await()
 }
 
-// leanPod answers requests in tunnels without an HTTP server or a socket for each.
+// leanPod returns a function that starts a pod. To save memory, the pod serves
+// requests directly on its tunnels, without an HTTP server or a socket per
+// tunnel.
 func leanPod(t *testing.T) func(string, *tls.Config) {
 	return func(addr string, config *tls.Config) {
 		l, err := net.Listen("tcp", addr)
 		testutil.NoError(t, err)
 		a := &hbone.Acceptor{
 			TLSConfig: func() (*tls.Config, error) { return config, nil },
-			H2Options: func() h2.Options { return h2.Options{Limits: h2.Limits{ResetBurst: 1 << 30}} }, // as ztunnel: it takes any number
+			// Like ztunnel, allow any number of resets.
+			H2Options: func() h2.Options { return h2.Options{Limits: h2.Limits{ResetBurst: 1 << 30}} },
 			Handler: func(s *h2.Stream, _ *hbone.Conn) {
 				var h message.Head
 				if _, err := s.ReadHead(&h); err != nil {
-					return // the proxy has gone
+					return // the proxy disconnected
 				}
 				if s.WriteHead(&message.Head{Status: http.StatusOK}, false) == nil && s.Flush() == nil {
 					serveLeanTunnel(t, s.Tunnel())
 				}
 			},
-			Logger: slog.New(slog.DiscardHandler), // what is reset here is told by the client's side
+			Logger: slog.New(slog.DiscardHandler), // the client side reports any resets
 		}
 		ctx, cancel := context.WithCancel(context.Background())
 		done := make(chan struct{})
-		go func() { defer close(done); _ = a.Serve(ctx, l) }() // ends with cancel
+		go func() { defer close(done); _ = a.Serve(ctx, l) }() // returns after cancel
 		t.Cleanup(func() { cancel(); <-done; a.Close() })
 	}
 }
 
-// leanly answers the requests of a tunnel.
+// serveLeanTunnel serves the HTTP/1.1 requests that arrive on tunnel.
 func serveLeanTunnel(t *testing.T, tunnel message.Conn) {
-	defer tunnel.Reset(message.Cancel) // what has ended in order stays so
+	defer tunnel.Reset(message.Cancel) // no effect after a graceful close
 	r := bufio.NewReaderSize(tunnel, 512)
 	for {
 		req, err := http.ReadRequest(r)
 		if err != nil {
-			_ = tunnel.Close() // the proxy has ended it
+			_ = tunnel.Close() // the proxy closed the tunnel
 			return
 		}
 		switch req.URL.Path {
@@ -278,7 +294,8 @@ func serveLeanTunnel(t *testing.T, tunnel message.Conn) {
 	}
 }
 
-// halfHandshakes opens connections that stop in the middle of TLS: each has sent a hello, and does not read the answer.
+// openStalledHandshakes opens size connections that send a TLS ClientHello and
+// never read the server's reply.
 func (n *testEnv) openStalledHandshakes(size int) error {
 	hello, err := clientHello(n.clientTLS)
 	if err != nil {
@@ -290,14 +307,16 @@ func (n *testEnv) openStalledHandshakes(size int) error {
 	})
 }
 
-// silentConns opens connections that finish TLS and say nothing then.
+// openSilentConns opens size connections that complete the TLS handshake and
+// then send nothing.
 func (n *testEnv) openSilentConns(size int) error {
 	return n.openConns(size, func(c net.Conn) error {
 		return tls.Client(c, n.clientTLS).HandshakeContext(n.t.Context())
 	})
 }
 
-// connections opens so many, and does something first in each. Those that the proxy closes stay closed.
+// openConns opens size TCP connections to the HBONE port and calls first on
+// each. It does not reopen connections that the proxy closes.
 func (n *testEnv) openConns(size int, first func(net.Conn) error) error {
 	var mu sync.Mutex
 	var all []net.Conn
@@ -318,17 +337,17 @@ func (n *testEnv) openConns(size int, first func(net.Conn) error) error {
 			all = append(all, c)
 			mu.Unlock()
 			_ = c.SetDeadline(time.Now().Add(defaultTimeout))
-			_ = first(c) // the proxy may have closed it
+			_ = first(c) // the proxy may have closed the connection
 			return nil
 		})
 	}
 	return g.Wait()
 }
 
-// clientHello is the first message of a handshake.
+// clientHello returns the raw TLS ClientHello that a client with config sends.
 func clientHello(config *tls.Config) ([]byte, error) {
 	near, far := net.Pipe()
-	defer near.Close() //nolint:errcheck // a pipe
+	defer near.Close() //nolint:errcheck // closing a pipe cannot fail
 	go func() { _ = tls.Client(far, config).Handshake(); _ = far.Close() }()
 	b := make([]byte, 16<<10)
 	k, err := near.Read(b)

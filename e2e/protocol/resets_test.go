@@ -15,11 +15,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// mostUnseen is how many streams may be reset before a server written with Rust's h2, such as ztunnel, has looked at them. With one more it
-// ends the connection, and with it the tunnels of everybody.
+// maxPendingAcceptResets is the number of streams that may be reset before a
+// server built on Rust's h2, such as ztunnel, has accepted them. One more reset
+// makes the server close the connection, and with it the tunnels of all
+// clients.
 const maxPendingAcceptResets = 20
 
-// A client that gives its requests up before they have been looked at does not make the proxy lose its connection to a pod's node.
+// TestEarlyResetsStayWithinZtunnelLimit verifies that a client that cancels
+// requests before the upstream has accepted them cannot make the proxy lose its
+// connection to the pod's ztunnel.
 func TestEarlyResetsStayWithinZtunnelLimit(t *testing.T) {
 	var tunnels, worst atomic.Int64
 	n := startEnvWithPod(t, waypointSubject(t), "127.11.56", func(addr string, config *tls.Config) {
@@ -30,7 +34,7 @@ func TestEarlyResetsStayWithinZtunnelLimit(t *testing.T) {
 			for {
 				c, err := l.Accept()
 				if err != nil {
-					return // the test is over
+					return // the test has ended
 				}
 				go countPendingAcceptResets(c, &tunnels, &worst)
 			}
@@ -53,7 +57,7 @@ func TestEarlyResetsStayWithinZtunnelLimit(t *testing.T) {
 			}
 		}
 	}
-	time.Sleep(100 * time.Millisecond) // the last ones arrive
+	time.Sleep(100 * time.Millisecond) // let the last frames arrive
 	if got := worst.Load(); got > maxPendingAcceptResets {
 		t.Errorf("%d streams were reset before the server had looked at them, %d are allowed", got,
 			maxPendingAcceptResets)
@@ -61,9 +65,12 @@ func TestEarlyResetsStayWithinZtunnelLimit(t *testing.T) {
 	t.Logf("%d tunnels, at most %d unseen", tunnels.Load(), worst.Load())
 }
 
-// countUnseen takes CONNECTs as h2 of Rust does: it reads what has come before it looks at new streams.
+// countPendingAcceptResets serves CONNECT requests on c like Rust's h2, which
+// reads all buffered frames before it accepts new streams. It counts the
+// streams in tunnels, and records in worst the highest number that were reset
+// before being accepted.
 func countPendingAcceptResets(c net.Conn, tunnels, worst *atomic.Int64) {
-	defer func() { _ = c.Close() }() // it is over
+	defer func() { _ = c.Close() }() // best-effort cleanup
 	if _, err := io.ReadFull(c, make([]byte, len(http2.ClientPreface))); err != nil {
 		return
 	}

@@ -18,12 +18,15 @@ import (
 	"golang.org/x/net/http2"
 )
 
-// Clients leave when they like, pods answer before they have read the question, or break off; and whoever gets an answer gets his own.
+// TestResponsesAreNeverMixedUp verifies that no client receives another
+// client's response, while clients cancel at random and the pod responds before
+// reading the request or aborts its response.
 func TestResponsesAreNeverMixedUp(t *testing.T) {
 	n := startEnv(t, waypointSubject(t), "127.11.57", func(c net.Conn) {
 		l := &singleConnListener{conns: make(chan net.Conn, 1)}
 		l.conns <- c
-		_ = (&http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(serveErratically)}).Serve(l) // ends with the process, as l does
+		// Runs until the process exits.
+		_ = (&http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(serveErratically)}).Serve(l)
 	})
 	stopBystander := startBystander(t, n)
 	addr := n.startForwarder().String()
@@ -66,7 +69,9 @@ func TestResponsesAreNeverMixedUp(t *testing.T) {
 	}
 }
 
-// askMoody makes a request, which it may give up at any time; ok: the answer was whole. An answer to somebody else is an error.
+// sendErraticRequest sends a random request and may cancel it at any time. It
+// reports whether the response was complete, and returns an error if the
+// response belongs to another request.
 func sendErraticRequest(ctx context.Context, rt http.RoundTripper, id string) (ok bool, err error) {
 	if rand.IntN(3) > 0 {
 		var cancel context.CancelFunc
@@ -79,7 +84,8 @@ func sendErraticRequest(ctx context.Context, rt http.RoundTripper, id string) (o
 	case 0:
 		method, body = http.MethodPost, strings.NewReader(strings.Repeat("b", rand.IntN(200_000)))
 	case 1:
-		method, body = http.MethodPut, io.MultiReader(strings.NewReader(strings.Repeat("c", rand.IntN(100_000)))) // in chunks
+		// Sent with chunked encoding.
+		method, body = http.MethodPut, io.MultiReader(strings.NewReader(strings.Repeat("c", rand.IntN(100_000))))
 	case 2:
 		method = http.MethodHead
 	}
@@ -93,9 +99,9 @@ func sendErraticRequest(ctx context.Context, rt http.RoundTripper, id string) (o
 	}
 	resp, err := rt.RoundTrip(req)
 	if err != nil {
-		return false, nil //nolint:nilerr // given up, or broken off
+		return false, nil //nolint:nilerr // canceled or aborted
 	}
-	defer func() { _ = resp.Body.Close() }() // who leaves early does not read it
+	defer func() { _ = resp.Body.Close() }() // the body may be unread
 	if resp.StatusCode >= 500 {
 		return false, nil
 	}
@@ -104,7 +110,7 @@ func sendErraticRequest(ctx context.Context, rt http.RoundTripper, id string) (o
 	}
 	b, err := io.ReadAll(resp.Body)
 	if err != nil {
-		return false, nil //nolint:nilerr // as above
+		return false, nil //nolint:nilerr // canceled or aborted
 	}
 	if rest := strings.ReplaceAll(string(b), id+" ", ""); rest != "" {
 		return false, fmt.Errorf("request %s got another's body: %.100q", id, rest)
@@ -112,10 +118,11 @@ func sendErraticRequest(ctx context.Context, rt http.RoundTripper, id string) (o
 	return true, nil
 }
 
-// moody answers in one of many ways.
+// serveErratically responds in a randomly chosen manner, for example early,
+// late, without a body or by aborting.
 func serveErratically(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Path == "/bystander" {
-		_, _ = io.WriteString(w, "hello\n") // who has gone needs no answer
+		_, _ = io.WriteString(w, "hello\n") // the client may have disconnected
 		return
 	}
 	id := r.Header.Get("X-Id")

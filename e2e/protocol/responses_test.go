@@ -18,8 +18,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// answers has what a pod answers to "GET @", or to another method that a line "< METHOD" names. The pod keeps its connection, unless a line
-// ">." closes it. Afterwards another client asks for something else: it has to get its own answer.
+// responseCases holds the raw responses that a pod sends to "GET @", or to
+// another method named by a line "< METHOD". The pod keeps its connection open
+// unless the case has a line ">.". After each case, another client sends a
+// different request and must receive its own response.
 var responseCases = caseFile{path: "testdata/answers.txt", minCases: 40,
 	encode: func(t *testing.T, prose, path string) []byte {
 		return encodeHTTP1Case(t, strings.ReplaceAll(prose, closeMarker, ""), path)
@@ -27,8 +29,9 @@ var responseCases = caseFile{path: "testdata/answers.txt", minCases: 40,
 
 const closeMarker = "\n>."
 
-// A pod's answer reaches the client whole and as what it is, or the client sees that it has none; and what a pod says too much is for
-// nobody, least of all for the next client.
+// TestUpstreamResponseFraming verifies that a pod's response either reaches the
+// client complete and unchanged or visibly fails. Extra bytes that the pod
+// sends after a response must never reach the next client.
 func TestUpstreamResponseFraming(t *testing.T) {
 	responseCases.runResponseCases(t, waypointSubject(t), "127.11.50",
 		func(c *wireCase) *[]string { return &c.wantWaypoint })
@@ -58,8 +61,8 @@ func (x *caseFile) runResponseCases(
 				}
 				got = append(got, l)
 			}
-			_ = far.Close()                  // ends the tunnel
-			time.Sleep(5 * time.Millisecond) // what the pod has said too much arrives
+			_ = far.Close()                  // closes the tunnel
+			time.Sleep(5 * time.Millisecond) // let the pod's extra bytes arrive
 		}
 		if last := got[len(got)-1]; !strings.HasPrefix(last, `next: 200 "next`) {
 			t.Errorf("%s: the next client gets %s", c.title, last)
@@ -75,37 +78,43 @@ func (x *caseFile) runResponseCases(
 	}
 }
 
-// answer is the pod's side of one connection.
+// serveResponseCases serves one connection of the pod. It writes the raw
+// response of the case that each request's path selects.
 func serveResponseCases(c net.Conn, cases []*wireCase) {
 	defer func() { _ = c.Close() }()
 	r := bufio.NewReader(c)
 	for kept := ""; ; kept = ", on a kept connection" {
 		req, err := http.ReadRequest(r)
 		if err != nil {
-			return // the proxy has closed it
+			return // the proxy closed the connection
 		}
 		var i int
 		if _, err := fmt.Sscanf(req.URL.Path, "/case-%d/", &i); err != nil {
-			_, _ = fmt.Fprintf(c, "HTTP/1.1 200 OK\r\ncontent-length: %d\r\n\r\nnext%s", len("next"+kept), kept) // who has gone needs no answer
+			// The proxy may have disconnected.
+			_, _ = fmt.Fprintf(c, "HTTP/1.1 200 OK\r\ncontent-length: %d\r\n\r\nnext%s", len("next"+kept), kept)
 			continue
 		}
-		_, _ = c.Write(cases[i].sent) // as above
+		_, _ = c.Write(cases[i].sent) // the proxy may have disconnected
 		if strings.Contains(cases[i].source, closeMarker) {
 			return
 		}
 	}
 }
 
-// heard lists the answers that come, each with its body; "cut off": the connection ends before the last one is whole, however much of it has come.
+// readResponses reads from c up to the final response and returns one line per
+// response, with its status and body. The last line is "cut off" if the
+// connection closes before the response is complete, regardless of how much of
+// it arrived.
 func readResponses(c *net.TCPConn, method string) (lines []string) {
 	r := bufio.NewReader(c)
 	for {
-		_ = c.SetReadDeadline(time.Now().Add(readIdleTimeout)) // fails on a closed socket only, and Read then tells
+		// A closed socket also fails the read.
+		_ = c.SetReadDeadline(time.Now().Add(readIdleTimeout))
 		resp, err := http.ReadResponse(r, &http.Request{Method: method})
 		var body []byte
 		if err == nil {
 			body, err = io.ReadAll(resp.Body)
-			_ = resp.Body.Close() // read to its end
+			_ = resp.Body.Close() // the body has been read
 		}
 		switch {
 		case errors.Is(err, os.ErrDeadlineExceeded):

@@ -22,11 +22,14 @@ import (
 
 var fullSize = flag.Bool("full", false, "transfers of 100 MB in the place of small ones")
 
-// lateEnd is how long after the last byte the end of a session may come.
+// maxCloseDelay is the longest allowed delay between the last byte of a session
+// and its close.
 const maxCloseDelay = 100 * time.Millisecond
 
-// A session's end comes behind its last byte, and not with the next thing that a ztunnel has to say, which may be a PING ten seconds later:
-// through a TCP port, and after an upgrade to another protocol.
+// TestSessionClosesAfterLastByte verifies that the close of a session follows
+// its last byte promptly, both on a TCP port and after a protocol upgrade. The
+// close must not wait for ztunnel's next frame, which may be a PING ten seconds
+// later.
 func TestSessionClosesAfterLastByte(t *testing.T) {
 	sessions, size := 30, 3<<20
 	if *fullSize {
@@ -69,23 +72,27 @@ func TestSessionClosesAfterLastByte(t *testing.T) {
 }
 
 func echoApp(c net.Conn) {
-	_, _ = io.Copy(struct{ io.Writer }{c}, struct{ io.Reader }{c}) // what is missing the client sees
+	// The client detects missing bytes.
+	_, _ = io.Copy(struct{ io.Writer }{c}, struct{ io.Reader }{c})
 	_ = c.Close()
 }
 
-// upgraded agrees to another protocol, in which it is an echo.
+// upgradeEchoApp accepts a WebSocket upgrade and then echoes all bytes.
 func upgradeEchoApp(c net.Conn) {
 	r := bufio.NewReader(c)
 	if _, err := http.ReadRequest(r); err != nil {
 		_ = c.Close()
 		return
 	}
-	_, _ = io.WriteString(c, "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n") // as in echo
+	// The client detects missing bytes.
+	_, _ = io.WriteString(c, "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n")
 	_, _ = io.Copy(struct{ io.Writer }{c}, r)
 	_ = c.Close()
 }
 
-// session sends size bytes to an echo, ends its side and takes them back. It tells how long after the last byte the end has come.
+// runEchoSession sends upgradeRequest, if it is not empty, and then size bytes
+// to an echo server. It half-closes the stream and reads the bytes back. It
+// returns the delay between the last byte and EOF.
 func runEchoSession(s *hbonepeer.Stream, upgradeRequest string, size int) (late time.Duration, err error) {
 	stuck := time.AfterFunc(6*defaultTimeout+time.Duration(size)*10*time.Microsecond, func() {
 		s.Reset(http2.ErrCodeCancel)
@@ -97,7 +104,7 @@ func runEchoSession(s *hbonepeer.Stream, upgradeRequest string, size int) (late 
 			return 0, err
 		}
 		if a, err := http.ReadResponse(r, nil); err != nil ||
-			a.StatusCode != http.StatusSwitchingProtocols { //nolint:bodyclose // it has none
+			a.StatusCode != http.StatusSwitchingProtocols { //nolint:bodyclose // the response has no body
 			return 0, fmt.Errorf("no upgrade: %v, %w", a, err)
 		}
 	}

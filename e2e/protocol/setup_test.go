@@ -18,7 +18,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// node is a proxy that runs, the pod behind it and a client's identity.
+// A testEnv is a running proxy together with the pod behind it and a client
+// identity.
 type testEnv struct {
 	t         *testing.T
 	config    testmesh.Config
@@ -28,8 +29,9 @@ type testEnv struct {
 	proxy     proxyproc.Proxy
 }
 
-// start runs a proxy on addresses of its own, network.2 (pod) and network.3 (proxy). app serves the connections of the pod's port.
-// No policy refuses anything: what is tested comes before policy.
+// startEnv starts a pod at network+".2" and a proxy at network+".3". The app
+// function serves the connections to the pod's port. The RBAC filters are
+// removed, because the behavior under test precedes authorization.
 func startEnv(t *testing.T, s proxyproc.Subject, network string, app func(net.Conn)) *testEnv {
 	t.Helper()
 	return startEnvWithEdit(t, s, network, app, removeRBACFilters)
@@ -45,7 +47,9 @@ func startEnvWithEdit(
 	}, edit, env...)
 }
 
-// startWith is for pods of another kind: pod has to listen on an address with an identity.
+// startEnvWithPod is like startEnvWithEdit but with a custom pod. The pod
+// function must start listening on the given address with the given TLS
+// configuration.
 func startEnvWithPod(
 	t *testing.T, s proxyproc.Subject, network string, pod func(string, *tls.Config),
 	edit func(*testmesh.Resources), env ...string,
@@ -54,7 +58,8 @@ func startEnvWithPod(
 	return startEnvWithPort(t, s, network, testmesh.HTTP, pod, edit, env...)
 }
 
-// startPort is for ports of another protocol.
+// startEnvWithPort is like startEnvWithPod but also selects the protocol of the
+// service port.
 func startEnvWithPort(
 	t *testing.T, s proxyproc.Subject, network string, port testmesh.Port, pod func(string, *tls.Config),
 	edit func(*testmesh.Resources), env ...string,
@@ -110,17 +115,18 @@ func socketPair() (near, far *net.TCPConn, err error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	defer func() { _ = l.Close() }() // for one connection only
+	defer func() { _ = l.Close() }() // only one connection is accepted
 	if near, err = net.DialTCP("tcp", nil, l.Addr().(*net.TCPAddr)); err != nil {
 		return nil, nil, err
 	}
 	if far, err = l.AcceptTCP(); err != nil {
-		_ = near.Close() // the error says why
+		_ = near.Close() // the Accept error is returned instead
 	}
 	return near, far, err
 }
 
-// dialTLS opens a TCP connection to the HBONE port and shows the client's certificate.
+// dialTLS opens a TLS connection to the HBONE port with the client's
+// certificate.
 func (n *testEnv) dialTLS() (*tls.Conn, error) {
 	d := tls.Dialer{NetDialer: &net.Dialer{Timeout: defaultTimeout}, Config: n.clientTLS}
 	c, err := d.DialContext(n.t.Context(), "tcp", n.config.Address())
@@ -130,7 +136,8 @@ func (n *testEnv) dialTLS() (*tls.Conn, error) {
 	return c.(*tls.Conn), nil
 }
 
-// forward listens on 127.0.0.1 and leads each connection into a tunnel of its own.
+// startForwarder listens on 127.0.0.1, relays each accepted connection through
+// a new tunnel, and returns the listen address.
 func (n *testEnv) startForwarder() netip.AddrPort {
 	n.t.Helper()
 	l, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
@@ -147,7 +154,7 @@ func (n *testEnv) startForwarder() netip.AddrPort {
 				t, err := n.openTunnel(h)
 				if err != nil {
 					n.t.Log("no tunnel:", err)
-					_ = c.Close() // the client sees that it has no connection
+					_ = c.Close() // the client sees a closed connection
 					return
 				}
 				relay(c, t.Stream)
@@ -157,17 +164,20 @@ func (n *testEnv) startForwarder() netip.AddrPort {
 	return l.Addr().(*net.TCPAddr).AddrPort()
 }
 
-// patience is how long anything may take that should come at once.
+// defaultTimeout is the timeout for operations that should complete
+// immediately.
 const defaultTimeout = 10 * time.Second
 
-// waypoint is the binary, compiled once for all tests.
+// waypointBinary returns the path of the waypoint binary, which is built once
+// for all tests.
 var waypointBinary = sync.OnceValues(func() (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 	defer cancel()
 	return proxyproc.WaypointBinary(ctx, buildDir)
 })
 
-// buildDir holds the binary until the tests end.
+// buildDir is the temporary directory that holds the waypoint binary until the
+// tests finish.
 var buildDir string
 
 func TestMain(m *testing.M) {

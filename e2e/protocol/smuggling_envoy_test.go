@@ -12,7 +12,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
-// Envoy's column is what Envoy does, and in no case lets ours more through.
+// TestSmugglingComparedWithEnvoy verifies that the "envoy:" lines of the case
+// file match a real Envoy, and that gowaypoint never forwards more requests
+// than Envoy does.
 func TestSmugglingComparedWithEnvoy(t *testing.T) { smugglingCases.runAgainstEnvoy(t, "127.11.24") }
 
 func TestTranslationComparedWithEnvoy(t *testing.T) { translationCases.runAgainstEnvoy(t, "127.11.49") }
@@ -49,11 +51,13 @@ func (x *caseFile) runAgainstEnvoy(t *testing.T, network string) {
 	}
 }
 
-// mayBeLost marks an answer in Envoy's column that does not always arrive: where Envoy closes the connection behind its answer, the
-// end of the tunnel can overtake that.
+// mayBeLostSuffix marks an expected Envoy response that does not always arrive.
+// When Envoy closes the connection after a response, the close of the tunnel
+// can overtake the response.
 const mayBeLostSuffix = " (may be lost)"
 
-// came says whether got is what a column of the file has.
+// matchesColumn reports whether got matches the expected lines in column. Lines
+// that end in mayBeLostSuffix are optional.
 func matchesColumn(got, column []string) bool {
 	for _, want := range column {
 		response, lost := strings.CutSuffix(want, mayBeLostSuffix)
@@ -66,8 +70,9 @@ func matchesColumn(got, column []string) bool {
 	return len(got) == 0
 }
 
-// istioEnvoy is the stock Envoy with the runtime flag of Istio's bootstrap that matters here (pkg/bootstrap/config.go): a fragment
-// is cut off the path, where Envoy alone refuses the request.
+// istioEnvoy returns stock Envoy with the one relevant runtime flag from
+// Istio's bootstrap (pkg/bootstrap/config.go). With that flag, Envoy strips a
+// fragment from the path instead of rejecting the request.
 func istioEnvoy() proxyproc.Subject {
 	return proxyproc.Subject{Name: "envoy",
 		Start: func(ctx context.Context, s proxyproc.Setup) (proxyproc.Proxy, error) {
@@ -86,7 +91,8 @@ func istioEnvoy() proxyproc.Subject {
 		}}
 }
 
-// passed counts the requests that reached the pod.
+// countForwarded returns the number of result lines that describe a request
+// that reached the pod.
 func countForwarded(lines []string) (n int) {
 	for _, l := range lines {
 		if strings.Contains(l, ", body ") || strings.Contains(l, ", not a request") {

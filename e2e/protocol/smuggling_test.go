@@ -22,27 +22,33 @@ import (
 var update = flag.Bool("update", false,
 	"rewrite our column of the files in testdata; with build tag envoy, Envoy's too")
 
-// smuggling is one case of a file.
+// A wireCase is one test case of a caseFile.
 type wireCase struct {
 	title  string
-	source string // the lines up to "----", as they are
+	source string // the verbatim lines before "----"
 	sent   []byte
-	// What came of it, one line each: what the pod got, then the answers.
+	// wantWaypoint and wantEnvoy are the expected results for each proxy, one
+	// per line: first the requests that the pod received, then the responses.
 	wantWaypoint, wantEnvoy []string
 }
 
-// table is a file of cases: prose, then sections: "## title", explanation, lines that begin with ">", "----", and lines "ours: …" and
-// "envoy: …".
+// A caseFile is a file of wire-level test cases. It has an introduction
+// followed by one section per case. A section consists of "## title", an
+// explanation, input lines that begin with ">", a "----" separator, and result
+// lines that begin with "ours: " or "envoy: ".
 type caseFile struct {
 	path string
-	// encode makes the bytes that are sent of the lines with ">"; path is the case's own, "/case-N/".
+	// encode converts the ">" lines of a case into the bytes to send. The path
+	// argument is the unique path of the case, "/case-N/".
 	encode func(t *testing.T, source, path string) []byte
-	// converse sends them and tells what comes back.
+	// roundTrip sends b on c and returns the result lines for the responses.
 	roundTrip func(c *net.TCPConn, b []byte) []string
-	minCases  int // cases
+	minCases  int // a file with fewer cases fails the test
 }
 
-// http1 has bytes of HTTP/1.1 ("> " is a line with CRLF, ">> " one without; both with Go escapes; "@" is the case's path).
+// smugglingCases holds raw HTTP/1.1 requests. An input line that starts with ">
+// " is sent with CRLF, and one that starts with ">> " is sent without. Both may
+// contain Go escapes, and "@" is replaced by the path of the case.
 var smugglingCases = caseFile{"testdata/smuggling.txt", encodeHTTP1Case, roundTripHTTP1, 60}
 
 func (x *caseFile) read(t *testing.T) (intro string, cases []*wireCase) {
@@ -106,7 +112,8 @@ func (x *caseFile) write(t *testing.T, intro string, cases []*wireCase) {
 	testutil.NoError(t, os.WriteFile(x.path, []byte(b.String()), 0o600))
 }
 
-// Each case is refused, or the pod gets what can be read in one way only.
+// TestSmuggling verifies that each request smuggling attempt is either rejected
+// or forwarded to the pod in an unambiguous form.
 func TestSmuggling(t *testing.T) { smugglingCases.runAgainstWaypoint(t, "127.11.23") }
 
 func (x *caseFile) runAgainstWaypoint(t *testing.T, network string) {
@@ -131,14 +138,16 @@ func (x *caseFile) runAgainstWaypoint(t *testing.T, network string) {
 	}
 }
 
-// beside lets the tables run at the same time: they wait more than they do. With -update they write the same files.
+// parallelUnlessUpdating marks t as parallel, because these tests mostly wait.
+// With -update the tests run sequentially, because they write the same files.
 func (x *caseFile) parallelUnlessUpdating(t *testing.T) {
 	if !*update {
 		t.Parallel()
 	}
 }
 
-// smuggle sends the cases, many at a time, and tells what came of each.
+// sendCases sends the cases concurrently and returns the result lines of each:
+// the requests that the pod received, followed by the responses.
 func sendCases(
 	t *testing.T, n *testEnv, r *recordingApp, cases []*wireCase, roundTrip func(*net.TCPConn, []byte) []string,
 ) [][]string {
@@ -156,12 +165,12 @@ func sendCases(
 				responses[i] = []string{"no tunnel: " + err.Error()}
 				return
 			}
-			defer func() { _ = far.Close() }() // ends the tunnel
+			defer func() { _ = far.Close() }() // closes the tunnel
 			responses[i] = roundTrip(far, c.sent)
 		})
 	}
 	all.Wait()
-	time.Sleep(50 * time.Millisecond) // the last bodies have been cut off by now
+	time.Sleep(50 * time.Millisecond) // let the last truncated bodies be recorded
 	out := make([][]string, len(cases))
 	for i := range cases {
 		out[i] = append(r.summariesFor(casePath(i)), responses[i]...)
@@ -172,19 +181,25 @@ func sendCases(
 	return out
 }
 
-// quiet is how long nothing comes when a proxy waits for more. On a busy machine an answer may take more than a second.
+// readIdleTimeout is how long a read must block before the test concludes that
+// the proxy is waiting for more input. On a busy machine, a response may take
+// more than a second.
 const readIdleTimeout = 3 * time.Second
 
-// converse sends everything and returns the answers and whether the connection was closed. The client never closes its side
-// first: Envoy would take that for the end of everything.
+// roundTripHTTP1 sends b and returns one line per response, followed by a line
+// for the state of the connection. The client never half-closes first, because
+// Envoy would treat that as a full close.
 func roundTripHTTP1(c *net.TCPConn, b []byte) (lines []string) {
 	if _, err := c.Write(b); err != nil {
 		return []string{"write: " + err.Error()}
 	}
 	r := bufio.NewReader(c)
 	for {
-		_ = c.SetReadDeadline(time.Now().Add(readIdleTimeout)) // fails on a closed socket only, and Read then tells
-		_, err := r.Peek(1)                                    // ReadResponse does not tell an end before an answer from one within
+		// A closed socket also fails the read.
+		_ = c.SetReadDeadline(time.Now().Add(readIdleTimeout))
+		// ReadResponse does not distinguish EOF before a response from EOF
+		// within one.
+		_, err := r.Peek(1)
 		var resp *http.Response
 		if err == nil {
 			resp, err = http.ReadResponse(r, nil)
@@ -199,7 +214,7 @@ func roundTripHTTP1(c *net.TCPConn, b []byte) (lines []string) {
 			return append(lines, "not an answer: "+err.Error())
 		}
 		_, err = io.Copy(io.Discard, resp.Body)
-		_ = resp.Body.Close() // read to its end
+		_ = resp.Body.Close() // the body has been read
 		line := strconv.Itoa(resp.StatusCode)
 		if err != nil {
 			line += " cut off"
@@ -211,18 +226,21 @@ func roundTripHTTP1(c *net.TCPConn, b []byte) (lines []string) {
 	}
 }
 
-// recorder is the pod's application: it keeps the exact bytes that it gets and answers each request with 200.
+// A recordingApp is a pod application that records the exact bytes of each
+// request and responds with 200.
 type recordingApp struct {
 	mu       sync.Mutex
 	requests []receivedRequest
 }
 
 type receivedRequest struct {
-	raw     []byte // head and body as they were on the wire
-	summary string // for the file
+	raw     []byte // headers and body as sent on the wire
+	summary string // the result line for the case file
 	path    string
-	// cut: the connection ended within the body, so the pod does not take it for a request. Whether a proxy has sent a head on when
-	// it finds that the body is bad depends on who is faster, so these are not in the file.
+	// truncated is true if the connection closed within the body, so that the
+	// pod does not treat the message as a request. Whether a proxy has already
+	// forwarded the headers when it finds an invalid body is a race, so
+	// truncated requests are omitted from the case file.
 	truncated bool
 }
 
@@ -237,7 +255,8 @@ func (r *recordingApp) serve(c net.Conn) {
 			if left := wire.recorded[from:]; len(left) > 0 {
 				line, _, _ := strings.Cut(string(left), "\r\n")
 				r.add(receivedRequest{raw: left, summary: fmt.Sprintf("%s, not a request: %v", line, err), path: line})
-				_, _ = io.WriteString(c, "HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\nconnection: close\r\n\r\n") // else it is sent again
+				// Without a response, the proxy would retry.
+				_, _ = io.WriteString(c, "HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\nconnection: close\r\n\r\n")
 			}
 			return
 		}
@@ -255,7 +274,7 @@ func (r *recordingApp) serve(c net.Conn) {
 			return
 		}
 		if _, err := io.WriteString(c, "HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n"); err != nil {
-			return // the proxy has gone
+			return // the proxy disconnected
 		}
 	}
 }
@@ -268,7 +287,8 @@ func (r *recordingApp) add(x receivedRequest) {
 
 var casePathPattern = regexp.MustCompile(`/case-[0-9]+/`)
 
-// of lists what came of one case, by the path in it.
+// summariesFor returns the result lines of the complete requests whose path
+// contains path.
 func (r *recordingApp) summariesFor(path string) (lines []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -291,7 +311,7 @@ func (r *recordingApp) strayRequests() (lines []string) {
 	return lines
 }
 
-// tap keeps what is read through it.
+// A recordingReader records all bytes that are read through it.
 type recordingReader struct {
 	r        io.Reader
 	recorded []byte
@@ -303,11 +323,13 @@ func (t *recordingReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// consumed is how much has been taken out of in.
+// consumed returns the number of bytes that have been read from in, which must
+// wrap t.
 func (t *recordingReader) consumed(in *bufio.Reader) int { return len(t.recorded) - in.Buffered() }
 
-// ambiguous tells which of the messages that the pod got another server might read in another way. net/http has read them in
-// one; the bytes have to be so plain that there is no other.
+// ambiguities describes each received request that another server might parse
+// differently. It is not enough that net/http parsed a request: its bytes must
+// allow only one interpretation.
 func (r *recordingApp) ambiguities() (problems []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -326,7 +348,8 @@ var (
 	chunkSizePattern   = regexp.MustCompile(`^[0-9a-fA-F]{1,8}$`)
 )
 
-// doubt returns what of RFC 9112 a request breaks, "" for nothing, by the strictest reading.
+// findAmbiguity describes how the raw request violates the strictest reading of
+// RFC 9112. It returns "" if there is no violation.
 func findAmbiguity(raw []byte) string {
 	head, body, ok := strings.Cut(string(raw), "\r\n\r\n")
 	if !ok {
@@ -369,7 +392,9 @@ func findAmbiguity(raw []byte) string {
 	return ""
 }
 
-// doubtChunks allows a body that ends too early: the connection was closed then, and a server must not take it for whole.
+// findChunkAmbiguity is like findAmbiguity for a chunked body. It allows a
+// truncated body, because the connection was closed in that case and a server
+// must not treat the body as complete.
 func findChunkAmbiguity(body string) string {
 	for body != "" {
 		line, rest, ok := strings.Cut(body, "\r\n")

@@ -18,9 +18,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// Both ends of HBONE are package peer, as strict as a ztunnel. Where a test needs thousands of tunnels there are leaner ones: crowd_test.go.
+// The helpers in this file implement both ends of HBONE with [hbonepeer.Conn],
+// which is as strict as ztunnel. Tests that need thousands of tunnels use the
+// leaner helpers in overload_test.go.
 
-// strictPod answers CONNECT and carries each tunnel to app over a TCP connection. It counts the connections that come.
+// startStrictPod starts a pod on addr that accepts every CONNECT and relays
+// each tunnel to app over a TCP connection. It counts the accepted HBONE
+// connections in connections.
 func startStrictPod(t *testing.T, addr string, config *tls.Config, connections *atomic.Int64, app func(net.Conn)) {
 	t.Helper()
 	serveHBONE(t, addr, config, connections, func(s *hbonepeer.Stream, _ string) {
@@ -30,7 +34,8 @@ func startStrictPod(t *testing.T, addr string, config *tls.Config, connections *
 	})
 }
 
-// servePeers gives handler each tunnel that comes to addr.
+// serveHBONE listens on addr and calls handler for each incoming tunnel. It
+// counts the accepted HBONE connections in connections.
 func serveHBONE(
 	t *testing.T, addr string, config *tls.Config, connections *atomic.Int64, handler func(*hbonepeer.Stream, string),
 ) {
@@ -49,7 +54,7 @@ func serveHBONE(
 			go func() {
 				c, err := hbonepeer.NewServerConn(nc, handler)
 				if err != nil {
-					return // the proxy has gone
+					return // the proxy disconnected
 				}
 				select {
 				case <-t.Context().Done():
@@ -62,7 +67,8 @@ func serveHBONE(
 	t.Cleanup(func() { _ = l.Close(); <-done })
 }
 
-// carry gives app one end of a TCP connection, whose other end is the tunnel.
+// bridgeToApp passes one end of a new TCP connection to app and relays the
+// other end to the tunnel s.
 func bridgeToApp(s *hbonepeer.Stream, app func(net.Conn)) {
 	near, far, err := socketPair()
 	if err != nil {
@@ -73,27 +79,29 @@ func bridgeToApp(s *hbonepeer.Stream, app func(net.Conn)) {
 	relay(near, s)
 }
 
-// join copies both ways, half-closes and resets included, until both ways have ended.
+// relay copies data between c and s until both directions have closed. It
+// propagates half-closes and resets.
 func relay(c *net.TCPConn, s *hbonepeer.Stream) {
 	in := make(chan struct{})
 	go func() {
 		defer close(in)
 		if _, err := io.Copy(c, struct{ io.Reader }{s}); err != nil {
-			_ = c.SetLinger(0) // the other end must not take it for an end
+			_ = c.SetLinger(0) // send RST, not a graceful close
 			_ = c.Close()
 			return
 		}
-		_ = c.CloseWrite() // the other end may have gone
+		_ = c.CloseWrite() // the peer may have disconnected
 	}()
 	if _, err := io.Copy(struct{ io.Writer }{s}, struct{ io.Reader }{c}); err != nil {
 		s.Reset(http2.ErrCodeCancel)
 	}
-	_ = s.CloseWrite() // as above
+	_ = s.CloseWrite() // the peer may have disconnected
 	<-in
-	_ = c.Close() // both ways have ended
+	_ = c.Close() // both directions are closed
 }
 
-// hboneConn is an HBONE connection of an honest client. A proxy that sends more than it may fails the test.
+// dialHBONE opens the HBONE connection of a well-behaved client. The test fails
+// if the proxy exceeds a flow-control window.
 func (n *testEnv) dialHBONE() *hbonepeer.Conn {
 	n.t.Helper()
 	raw, err := n.dialTLS()
@@ -109,15 +117,17 @@ func (n *testEnv) dialHBONE() *hbonepeer.Conn {
 	return c
 }
 
-// tunnel is a client's, as package message has them: what is done in it can be done in leaner ones, too.
+// A clientTunnel adapts a strict client tunnel to [message.Conn], so that the
+// same helpers work on both strict and lean tunnels.
 type clientTunnel struct{ hbonepeer.Tunnel }
 
 func (t clientTunnel) Reset(code message.ResetCode) { t.Stream.Reset(http2.ErrCode(code)) }
 
-// OnReset calls nobody: a reset shows in reading.
+// OnReset does nothing. A reset is reported as a read error.
 func (clientTunnel) OnReset(func(*message.ResetError)) {}
 
-// tunnel opens one to the service.
+// openTunnel opens a tunnel to the service on c, waiting for a free stream if
+// necessary.
 func (n *testEnv) openTunnel(c *hbonepeer.Conn) (t clientTunnel, err error) {
 	ctx, cancel := context.WithTimeout(n.t.Context(), defaultTimeout)
 	defer cancel()
@@ -127,7 +137,8 @@ func (n *testEnv) openTunnel(c *hbonepeer.Conn) (t clientTunnel, err error) {
 			defer context.AfterFunc(ctx, func() { s.Reset(http2.ErrCodeCancel) })()
 			return clientTunnel{hbonepeer.Tunnel{Stream: s}}, s.AwaitResponse()
 		}
-		// A tunnel counts until both sides have ended it.
+		// A tunnel counts toward the stream limit until both sides have closed
+		// it.
 		if !errors.Is(err, hbonepeer.ErrConnFull) || c.GoAwayReceived() || ctx.Err() != nil {
 			return t, err
 		}
@@ -135,7 +146,8 @@ func (n *testEnv) openTunnel(c *hbonepeer.Conn) (t clientTunnel, err error) {
 	}
 }
 
-// socket is a TCP connection whose other end is a tunnel to the service.
+// openTunnelSocket returns a TCP connection whose other end is relayed through
+// a new tunnel to the service.
 func (n *testEnv) openTunnelSocket(c *hbonepeer.Conn) (*net.TCPConn, error) {
 	t, err := n.openTunnel(c)
 	if err != nil {

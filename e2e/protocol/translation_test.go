@@ -19,12 +19,19 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// http2ToHTTP1 has requests of HTTP/2 on their way to a pod that speaks HTTP/1.1. "> name: value" is a field, ">> " data, both with Go
-// escapes; fields behind data are trailers. ":method" GET, ":scheme" http, ":authority" a and ":path" @ are there, in this order,
-// unless the case has them itself; "> -:path" leaves one out. The last frame ends the stream, unless a line "> ..." stands behind it.
+// translationCases holds HTTP/2 requests for a pod that uses HTTP/1.1. An input
+// line "> name: value" is a header and ">> " is data. Both may contain Go
+// escapes. Headers after data are trailers.
+//
+// The pseudo-headers ":method" GET, ":scheme" http, ":authority" a and ":path"
+// @ are added in this order unless the case sets them. A line such as ">
+// -:path" omits one. The last frame ends the stream unless it is followed by
+// the line "> ...".
 var translationCases = caseFile{"testdata/translation.txt", encodeHTTP2Case, roundTripHTTP2, 40}
 
-// What HTTP/2 can say and HTTP/1.1 cannot, or says otherwise, is refused, or reaches the pod in one way only.
+// TestHTTP2ToHTTP1Translation verifies that an HTTP/2 request that HTTP/1.1
+// cannot express, or would interpret differently, is either rejected or
+// forwarded to the pod in an unambiguous form.
 func TestHTTP2ToHTTP1Translation(t *testing.T) { translationCases.runAgainstWaypoint(t, "127.11.48") }
 
 func encodeHTTP2Case(t *testing.T, source, path string) []byte {
@@ -36,7 +43,7 @@ func encodeHTTP2Case(t *testing.T, source, path string) []byte {
 	testutil.NoError(t, f.WriteSettings())
 
 	defaults := []string{":method", "GET", ":scheme", "http", ":authority", "a", ":path", path}
-	var blocks [][]string // the head, then trailers
+	var blocks [][]string // the headers, then the trailers
 	var data []string
 	open := false
 	for l := range strings.SplitSeq(source, "\n") {
@@ -89,7 +96,8 @@ func encodeHTTP2Case(t *testing.T, source, path string) []byte {
 	return b.Bytes()
 }
 
-// converse2 sends everything and returns the answer's status, or how the proxy refused.
+// roundTripHTTP2 sends b and returns result lines with the response status, or
+// with the reset, GOAWAY or close by which the proxy rejected the request.
 func roundTripHTTP2(c *net.TCPConn, b []byte) (lines []string) {
 	if _, err := c.Write(b); err != nil {
 		return []string{"write: " + err.Error()}
@@ -102,7 +110,8 @@ func roundTripHTTP2(c *net.TCPConn, b []byte) (lines []string) {
 		}
 	})
 	for {
-		_ = c.SetReadDeadline(time.Now().Add(readIdleTimeout)) // fails on a closed socket only, and Read then tells
+		// A closed socket also fails the read.
+		_ = c.SetReadDeadline(time.Now().Add(readIdleTimeout))
 		frame, err := f.ReadFrame()
 		switch {
 		case errors.Is(err, os.ErrDeadlineExceeded):

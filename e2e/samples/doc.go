@@ -1,3 +1,3 @@
-// Package samples starts the demo with the sample manifests of the Istio version
-// in go.mod.
+// Package samples starts the demo with the sample manifests of the Istio
+// version in go.mod.
 package samples

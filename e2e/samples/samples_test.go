@@ -24,7 +24,8 @@ func samplesDir(t *testing.T) string {
 	return filepath.Join(strings.TrimSpace(string(out)), "samples")
 }
 
-// startDemo runs the demo until the test ends, and returns the URL for requests.
+// startDemo runs the demo until the test ends, and returns the URL for
+// requests.
 func startDemo(t *testing.T, files ...string) string {
 	t.Helper()
 	binary := os.Getenv("WAYPOINT_BINARY")

@@ -1,4 +1,6 @@
-// Package extendtest runs an extension in a test, as httptest runs a handler: in the very code that carries a waypoint's requests, without a mesh around it.
+// Package extendtest runs an extension in a test, much as httptest runs a
+// handler. Requests pass through the waypoint's real request handling code, but
+// no mesh is needed.
 //
 //	h := extendtest.Handler(t, tenant, `{"header": "x-tenant"}`, cart)
 //	w := httptest.NewRecorder()
@@ -33,18 +35,22 @@ import (
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 )
 
-// Client is who sends the requests of [Handler], unless the context of a request says something else: see [From].
+// Client is the default client identity of the requests that are sent through
+// [Handler]. Use [From] to set another identity.
 const Client = "spiffe://cluster.local/ns/default/sa/client"
 
 type clientIdentityKey struct{}
 
-// From returns a context whose request comes from a client with that identity.
+// From returns a copy of ctx that makes [Handler] treat a request with that
+// context as sent by the SPIFFE identity client.
 func From(ctx context.Context, client string) context.Context {
 	return context.WithValue(ctx, clientIdentityKey{}, client)
 }
 
-// Handler returns a handler that sends its requests through the extension, configured by JSON, to an endpoint. It ends with the test. A configuration that the
-// extension refuses fails the test.
+// Handler returns a handler that passes each request through the extension e
+// and then to endpoint. config is the extension's pluginConfig as JSON, and may
+// be empty. If the extension rejects config, the test fails. The handler's
+// resources are released when the test ends.
 func Handler(t testing.TB, e extend.Extension, config string, endpoint http.Handler) http.Handler {
 	t.Helper()
 	f, err := extension.New(e.Name(), e.Name(), e, []byte(config), slog.New(slog.NewTextHandler(t.Output(), nil)))
@@ -64,7 +70,7 @@ func Handler(t testing.TB, e extend.Extension, config string, endpoint http.Hand
 		Routes: routes, Filters: []compiled.Filter{compiled.NewFilter(f)}, MaxRequestHeaders: 100,
 		MaxRequestHeaderBytes: 60 << 10, ServerHeader: hcmv3.HttpConnectionManager_PASS_THROUGH,
 		SuppressEnvoyHeaders: true,
-	}}, endpointServer: &http.Server{Handler: endpoint}} //nolint:gosec // its client is ours
+	}}, endpointServer: &http.Server{Handler: endpoint}} // only the test waypoint connects to it
 	clusters := cluster.NewManager(cluster.Options{Dialer: w})
 	const unlimited = 1 << 30
 	clusters.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"endpoint": {
@@ -90,7 +96,8 @@ func Handler(t testing.TB, e extend.Extension, config string, endpoint http.Hand
 	return w
 }
 
-// world is a waypoint with one chain and one endpoint.
+// A testWaypoint is a minimal in-memory waypoint with one filter chain and one
+// endpoint.
 type testWaypoint struct {
 	chain          *compiled.Chain
 	env            *exchange.Env
@@ -98,22 +105,22 @@ type testWaypoint struct {
 	goroutines     sync.WaitGroup
 }
 
-// Now implements [exchange.Chains].
+// Now implements [exchange.ChainResolver].
 func (w *testWaypoint) ForNewRequest() *compiled.Chain { return w.chain }
 
-// Current implements [exchange.Chains].
+// Current implements [exchange.ChainResolver].
 func (w *testWaypoint) Current() (*compiled.Chain, recheck.Result) { return w.chain, recheck.Result{} }
 
-// DialContext connects to the endpoint.
+// DialContext returns an in-memory connection to the endpoint's HTTP server.
 func (w *testWaypoint) DialContext(context.Context, string, string) (net.Conn, error) {
 	proxySide, endpointSide := net.Pipe()
 	l := &singleConnListener{conn: make(chan net.Conn, 1), closed: make(chan struct{})}
 	l.conn <- endpointSide
-	w.goroutines.Go(func() { _ = w.endpointServer.Serve(l) }) // ends with the server
+	w.goroutines.Go(func() { _ = w.endpointServer.Serve(l) }) // returns when the server is closed
 	return proxySide, nil
 }
 
-// single is a listener that has one connection.
+// A singleConnListener is a net.Listener that accepts exactly one connection.
 type singleConnListener struct {
 	conn      chan net.Conn
 	closed    chan struct{}
@@ -131,7 +138,8 @@ func (l *singleConnListener) Accept() (net.Conn, error) {
 func (l *singleConnListener) Close() error   { l.closeOnce.Do(func() { close(l.closed) }); return nil }
 func (l *singleConnListener) Addr() net.Addr { return &net.TCPAddr{} }
 
-// ServeHTTP sends a request through the waypoint, on a connection of its own.
+// ServeHTTP sends r through the waypoint on a new in-memory connection and
+// copies the response to out.
 func (w *testWaypoint) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	info := &filter.Conn{
 		Local: netip.MustParseAddrPort("10.96.0.1:80"), Remote: netip.MustParseAddrPort("10.0.0.9:1234"),
@@ -144,7 +152,7 @@ func (w *testWaypoint) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	client, server := net.Pipe()
 	w.goroutines.Go(func() {
 		_ = w.env.ServeConn(&exchange.Connection{Conn: hbone.FromNetConn(server), Info: info, Chains: w})
-	}) // its end is the client's
+	}) // the client observes how the connection ends
 	tr := &http.Transport{
 		DisableCompression: true,
 		DialContext:        func(context.Context, string, string) (net.Conn, error) { return client, nil },
@@ -154,13 +162,13 @@ func (w *testWaypoint) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	q.RequestURI, q.URL.Scheme, q.URL.Host = "", "http", "endpoint.test"
 	resp, err := tr.RoundTrip(q)
 	if err != nil {
-		panic(http.ErrAbortHandler) // the waypoint has ended the connection
+		panic(http.ErrAbortHandler) // the waypoint closed the connection
 	}
 	defer func() { _ = resp.Body.Close() }()
 	maps.Copy(out.Header(), resp.Header)
 	out.WriteHeader(resp.StatusCode)
 	if _, err := io.Copy(out, resp.Body); err != nil {
-		panic(http.ErrAbortHandler) // likewise, in the middle of the answer
+		panic(http.ErrAbortHandler) // the waypoint closed it mid-response
 	}
 	for name, values := range resp.Trailer {
 		out.Header()[http.TrailerPrefix+name] = values

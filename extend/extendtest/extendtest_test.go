@@ -15,7 +15,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/extend/extendtest"
 )
 
-// echo is the endpoint: it answers with what it got.
+// echoEndpoint responds with a description of the request that it received.
 var echoEndpoint = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 	body, err := io.ReadAll(r.Body)
 	w.Header().Set("X-Endpoint", "yes")
@@ -23,7 +23,8 @@ var echoEndpoint = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request)
 	_, _ = fmt.Fprintf(w, "%s %s %s x=%q body=%q %v", r.Method, r.Host, r.URL, r.Header["X-Test"], body, err)
 })
 
-// middlewares are such as people have. wrap makes a filter of one.
+// extensionFromMiddleware returns an extension that runs the standard net/http
+// middleware m and needs no configuration.
 func extensionFromMiddleware(m func(http.Handler) http.Handler) extend.Extension {
 	return extend.Middleware("test", func(struct{}) func(http.Handler) http.Handler { return m })
 }
@@ -34,20 +35,22 @@ func extensionFromFunc(f func(next http.Handler, w http.ResponseWriter, r *http.
 	})
 }
 
-// upper writes in capital letters, as a middleware does that wraps the ResponseWriter.
+// An uppercaseWriter converts the response body to uppercase. It represents
+// middleware that wraps the ResponseWriter.
 type uppercaseWriter struct{ http.ResponseWriter }
 
 func (u uppercaseWriter) Write(p []byte) (int, error) {
 	return u.ResponseWriter.Write([]byte(strings.ToUpper(string(p))))
 }
 
-// A request POST /a?b with the body "hello", and what the client gets.
+// TestMiddlewareBehaviors sends POST /a?b with the body "hello" through common
+// kinds of middleware and checks the response that the client receives.
 func TestMiddlewareBehaviors(t *testing.T) {
 	for name, c := range map[string]struct {
 		e      extend.Extension
 		status int
-		body   string // its body, or a part of it
-		header string // "Name: value" that it has
+		body   string // expected substring of the body
+		header string // expected header, as "Name: value"
 	}{
 		"nothing": {
 			extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) { next.ServeHTTP(w, r) }),
@@ -61,7 +64,7 @@ func TestMiddlewareBehaviors(t *testing.T) {
 		}), 201, `PUT other.test /c%20d?b x=["1" "2"] body="hello"`, ""},
 		"writes into the map of headers": {
 			extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
-				r.Header["x-test"] = []string{"small"} //nolint:staticcheck // people do
+				r.Header["x-test"] = []string{"small"} //nolint:staticcheck // real code uses non-canonical keys
 				next.ServeHTTP(w, r)
 			}), 201, `x=["small"]`, "",
 		},
@@ -136,7 +139,6 @@ func TestMiddlewareBehaviors(t *testing.T) {
 	}
 }
 
-// A middleware that counts sees each request once.
 func TestMiddlewareRunsOncePerRequest(t *testing.T) {
 	var seen atomic.Int32
 	h := extendtest.Handler(t, extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
@@ -159,7 +161,8 @@ func (p compressingWriter) WriteHeader(status int) {
 }
 func (p compressingWriter) Write(b []byte) (int, error) { return p.compressor.Write(b) }
 
-// picky answers by itself when it is read.
+// A rejectingBody is a request body that writes an error response when it is
+// read.
 type rejectingBody struct {
 	io.ReadCloser
 	w http.ResponseWriter
@@ -170,7 +173,7 @@ func (p rejectingBody) Read([]byte) (int, error) {
 	return 0, errors.New("refused")
 }
 
-// status panics when it gets one.
+// A panickingWriter is a ResponseWriter that panics in WriteHeader.
 type panickingWriter struct{ http.ResponseWriter }
 
 func (*panickingWriter) WriteHeader(int) { panic("oh") }
@@ -198,7 +201,7 @@ var tenantFilter = extend.Filter("tenant", func(c tenantConfig) extend.Hooks {
 			}
 			r.SetPath("/" + tenantName + r.Path())
 			r.SetHeader("X-Test", "yes")
-			r.SetHeader("Transfer-Encoding", "none") // left out
+			r.SetHeader("Transfer-Encoding", "none") // framing headers are ignored
 			return nil
 		},
 		Response: func(_ *extend.Request, a *extend.Response) {

@@ -15,7 +15,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/extend/extendtest"
 )
 
-// Endpoints in trouble. Those that wait do so until the waypoint gives up.
+// Endpoints that fail in different ways. Those that block do so until the
+// waypoint cancels the request.
 var (
 	unresponsiveEndpoint = http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
 	stallingEndpoint     = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -41,7 +42,9 @@ func timeoutHandlerExtension(d time.Duration) extend.Extension {
 	})
 }
 
-// deadline gives next a context that ends soon, and a ResponseWriter of its own if there is one.
+// deadlineExtension returns a middleware that calls next with a context that
+// expires after shortTimeout. If wrapWriter is true, it also wraps the
+// ResponseWriter.
 func deadlineExtension(wrapWriter bool) extend.Extension {
 	return extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithTimeout(r.Context(), shortTimeout)
@@ -53,20 +56,24 @@ func deadlineExtension(wrapWriter bool) extend.Extension {
 	})
 }
 
-// impatient asks next on a goroutine that recovers from nothing, and does not wait for long.
+// earlyReturnExtension calls next on a goroutine that does not recover from
+// panics, and sends its own response after shortTimeout without waiting for
+// next.
 var earlyReturnExtension = extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
 	go next.ServeHTTP(httptest.NewRecorder(), r)
 	time.Sleep(shortTimeout)
 	http.Error(w, "not today", http.StatusTeapot)
 })
 
-// broken stands for the status where the client sees the answer, or the connection, end before its end.
+// statusAborted is the status that sendGet returns if the response or the
+// connection ends prematurely.
 const statusAborted = 0
 
-// get sends a GET, and returns what the client has got.
+// sendGet sends a GET request to h and returns the status and body that the
+// client receives.
 func sendGet(h http.Handler) (status int, body string) {
 	defer func() {
-		if v := recover(); v != nil && v != http.ErrAbortHandler { //nolint:errorlint // the very value
+		if v := recover(); v != nil && v != http.ErrAbortHandler { //nolint:errorlint // compare the exact panic value
 			panic(v)
 		}
 	}()
@@ -75,13 +82,14 @@ func sendGet(h http.Handler) (status int, body string) {
 	return w.Code, w.Body.String()
 }
 
-// Timeouts of a middleware hold, and no part of an answer is ever taken for the whole.
+// TestMiddlewareTimeoutsAndAborts verifies that a middleware's timeouts are
+// enforced, and that a truncated response never appears complete to the client.
 func TestMiddlewareTimeoutsAndAborts(t *testing.T) {
 	for name, c := range map[string]struct {
 		e        extend.Extension
 		endpoint http.Handler
 		status   int
-		body     string // a part of it
+		body     string // expected substring of the body
 	}{
 		"http.TimeoutHandler, in time": {
 			timeoutHandlerExtension(time.Minute), echoEndpoint, 201, "GET shop.test",
@@ -129,7 +137,7 @@ func TestMiddlewareTimeoutsAndAborts(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			h := extendtest.Handler(t, c.e, "", c.endpoint)
-			for range 3 { // the next request finds nothing of it
+			for range 3 { // a failure must not affect later requests
 				if status, body := sendGet(h); status != c.status || !strings.Contains(body, c.body) {
 					t.Errorf("%d %.40q, want %d %q", status, body, c.status, c.body)
 				}
@@ -138,7 +146,9 @@ func TestMiddlewareTimeoutsAndAborts(t *testing.T) {
 	}
 }
 
-// The time may be over at any moment of a request. The client gets the one answer or the other, whole.
+// TestTimeoutRaceYieldsCompleteResponse lets the timeout expire at many
+// different points in a request. The client must receive either the complete
+// response or a timeout error.
 func TestTimeoutRaceYieldsCompleteResponse(t *testing.T) {
 	whole := strings.Repeat("x", 100<<10)
 	h := extendtest.Handler(t, extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
@@ -162,7 +172,8 @@ func TestTimeoutRaceYieldsCompleteResponse(t *testing.T) {
 	all.Wait()
 }
 
-// Who reads the request's body after next has sent it on gets an error, and not the answer's.
+// TestReadingBodyAfterNextFails verifies that reading the request body after
+// next has forwarded it returns an error instead of the response's body.
 func TestReadingBodyAfterNextFails(t *testing.T) {
 	read := make(chan error, 1)
 	h := extendtest.Handler(t, extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {

@@ -9,8 +9,11 @@ import (
 	"strings"
 )
 
-// hostPort reads an address as people write it: 127.0.0.1:15000, localhost:15000, :15000, 15000, [::1]:15000, ::1, and the same after http://. What is missing
-// is the standard port, if there is one, and this machine.
+// parseHostPort converts a user-supplied address to host:port form. It accepts
+// 127.0.0.1:15000, localhost:15000, :15000, 15000, [::1]:15000 and ::1, each
+// with an optional http:// or https:// prefix. A missing host defaults to
+// 127.0.0.1. A missing port defaults to defaultPort, or is an error if
+// defaultPort is 0.
 func parseHostPort(text string, defaultPort uint16) (string, error) {
 	rest := strings.TrimSpace(text)
 	for _, scheme := range []string{"http://", "https://"} {
@@ -41,7 +44,10 @@ func parseHostPort(text string, defaultPort uint16) (string, error) {
 	return net.JoinHostPort(host, strconv.FormatUint(number, 10)), nil
 }
 
-// baseURL is what paths of an admin port are put behind: an address in any form of hostPort, or a URL with a path, such as that of a proxy before it.
+// parseBaseURL returns the URL to which the paths of admin endpoints are
+// appended. The text argument is either an address that parseHostPort accepts
+// or a URL with a path, such as that of a reverse proxy in front of the admin
+// port.
 func parseBaseURL(text string, defaultPort uint16) (string, error) {
 	if u, err := url.Parse(text); err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.Host != "" &&
 		(u.Scheme == "https" || u.Port() != "" && strings.Trim(u.Path, "/") != "") {
@@ -51,7 +57,9 @@ func parseBaseURL(text string, defaultPort uint16) (string, error) {
 	return "http://" + address, err
 }
 
-// listenAddress is hostPort for a port that is to be opened. There, no host before the colon means all addresses of this machine.
+// parseListenAddress is like parseHostPort, but for an address to listen on. An
+// empty host before the colon, as in ":8080", means all local addresses instead
+// of 127.0.0.1.
 func parseListenAddress(text string, defaultPort uint16) (string, error) {
 	address, err := parseHostPort(text, defaultPort)
 	if err == nil && strings.HasPrefix(strings.TrimSpace(text), ":") &&

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// Every command takes an address in each of these forms.
+// TestParseAddresses verifies the address forms that all commands accept.
 func TestParseAddresses(t *testing.T) {
 	for text, want := range map[string]string{
 		"127.0.0.1:15000": "127.0.0.1:15000", "localhost:1": "localhost:1", ":15000": "127.0.0.1:15000",
@@ -38,7 +38,8 @@ func TestParseAddresses(t *testing.T) {
 	}
 }
 
-// Wrong use ends with 2, and says where to look.
+// TestUsageErrorsExitWithCode2 verifies that an invalid command line exits with
+// code 2 and prints a message that names the problem or points to the help.
 func TestUsageErrorsExitWithCode2(t *testing.T) {
 	for line, want := range map[string]string{
 		"nonsense":                     `unknown command "nonsense"`,

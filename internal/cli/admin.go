@@ -9,13 +9,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/bootstrap"
 )
 
-// adminSources is what the admin pages show of a server.
+// adminSources returns the data sources and callbacks through which the admin
+// endpoints inspect and control s.
 func adminSources(
 	s *waypoint.Server, reports []bootstrap.SettingReport, level *slog.LevelVar, quit func(),
 ) admin.Sources {
 	return admin.Sources{
 		Proxy: s, IgnoredSettings: reports, Version: version, Revision: buildRevision(), LogLevel: level,
-		Quit: func() { quit(); os.Exit(0) }, // no drain: that is what the page is for
+		Quit: func() { quit(); os.Exit(0) }, // exit immediately, without draining
 	}
 }
 

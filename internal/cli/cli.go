@@ -1,8 +1,10 @@
-// Package program is the command line of a waypoint, for programs that add filters of their own to it: see package extend.
+// Package cli implements the waypoint command line.
 //
-//	func main() { program.Main(extend.Middleware("tenant", newTenant)) }
-//
-// All commands are those of cmd/waypoint, which has no extensions: `proxy` runs in a pod, `demo` on one machine, `preflight` knows the extensions, too.
+// The public package extend/program calls [Main] on behalf of cmd/waypoint and
+// of custom binaries that compile in their own filters (see package extend).
+// All of these binaries have the same commands. The extensions are used by
+// "proxy", which runs in a pod, by "demo", which runs on one machine, and by
+// "preflight".
 package cli
 
 import (
@@ -19,7 +21,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/authzcmd"
 )
 
-// Main runs the command that the process's arguments name, with these filters compiled in, and ends the process. Two of one name are a panic.
+// Main runs the command named by the process's arguments, with the given
+// extensions compiled in, and exits the process. It panics if two extensions
+// have the same name.
 func Main(linkedVersion string, extensions ...extend.Extension) {
 	if linkedVersion != "" {
 		version = linkedVersion
@@ -37,9 +41,10 @@ func Main(linkedVersion string, extensions ...extend.Extension) {
 	os.Exit(code)
 }
 
-// run executes a command and returns the process's exit code.
+// execute runs the root command, prints any error, and returns the process's
+// exit code.
 func execute(ctx context.Context, root *cobra.Command) int {
-	started := false // as soon as flags and arguments are right
+	started := false // true once flags and arguments are valid
 	addPreRunHook(root, func() { started = true })
 	c, err := root.ExecuteContextC(ctx)
 	if err == nil {
@@ -58,10 +63,11 @@ func execute(ctx context.Context, root *cobra.Command) int {
 		fmt.Fprintf(root.ErrOrStderr(), "Run \"%s --help\" for usage.\n", c.CommandPath())
 		return 2
 	}
-	return 255 // pilot-agent ends with -1
+	return 255 // pilot-agent exits with -1
 }
 
-// beforeEach has f called before a command runs.
+// addPreRunHook arranges for f to be called before c or any of its subcommands
+// runs.
 func addPreRunHook(c *cobra.Command, f func()) {
 	if run := c.RunE; run != nil {
 		c.RunE = func(c *cobra.Command, args []string) error {
@@ -74,18 +80,21 @@ func addPreRunHook(c *cobra.Command, f func()) {
 	}
 }
 
-// usageError is a mistake in what the command was given. The process ends with 2.
+// A usageError reports invalid flags, arguments or input. It makes the process
+// exit with code 2.
 type usageError struct{ error }
 
-// exitCode ends the process with a code after the command has said all there is to say.
+// An exitCode is an error that makes the process exit with that code without
+// printing a message. A command returns it after printing its own result.
 type exitCode int
 
 func (c exitCode) Error() string { return fmt.Sprintf("exit %d", int(c)) }
 
-// ExitCode is that code.
+// ExitCode returns the code that the process exits with.
 func (c exitCode) ExitCode() int { return int(c) }
 
-// command is the command line, of a program with these extensions.
+// newRootCommand returns the "waypoint" command and all of its subcommands,
+// with the given extensions compiled in.
 func newRootCommand(extensions ...extend.Extension) *cobra.Command {
 	root := &cobra.Command{
 		Use:           "waypoint",
@@ -93,7 +102,8 @@ func newRootCommand(extensions ...extend.Extension) *cobra.Command {
 		SilenceUsage:  true,
 		SilenceErrors: true,
 	}
-	// cobra's own flag needs a template, with which the program would be larger by 8 MB; see waypoint/admin/index.go.
+	// Cobra's built-in version flag uses a template, which would add 8 MB to
+	// the binary. See waypoint/admin/ui.go.
 	version := root.Flags().BoolP("version", "v", false, "print the version")
 	root.RunE = func(cmd *cobra.Command, _ []string) error {
 		if !*version {

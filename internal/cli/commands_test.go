@@ -66,7 +66,7 @@ func TestWaitUntilReady(t *testing.T) {
 	defer expire()
 	requests.Store(0)
 	never := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if requests.Add(1) == 3 { // the time is up while an answer is waited for
+		if requests.Add(1) == 3 { // the deadline expires during a request
 			expire()
 			<-r.Context().Done()
 		}
@@ -130,7 +130,9 @@ func TestProxyHelp(t *testing.T) {
 	}
 }
 
-// A role that is not ours, and a pod whose labels do not name a Gateway, end the process before anything is served.
+// TestProxyRejectsInvalidBootstrap verifies that the proxy exits before serving
+// traffic if its role is not "waypoint" or if the pod's labels do not name a
+// Gateway.
 func TestProxyRejectsInvalidBootstrap(t *testing.T) {
 	for wantErr, args := range map[string][]string{
 		`role "sidecar"`: {"sidecar", "--domain", "default.svc.cluster.local"},
@@ -142,7 +144,9 @@ func TestProxyRejectsInvalidBootstrap(t *testing.T) {
 	}
 }
 
-// What the bootstrap reads and nobody acts on is said, and what is at its default is not.
+// TestIgnoredSettingsAreReported verifies that bootstrap settings that the
+// proxy does not implement are reported only when they differ from their
+// defaults.
 func TestIgnoredSettingsAreReported(t *testing.T) {
 	b := &bootstrap.Bootstrap{}
 	if got := ignoredSettings(b); len(got) != 0 {
@@ -154,7 +158,9 @@ func TestIgnoredSettingsAreReported(t *testing.T) {
 	}
 }
 
-// An istiod that allows fewer pings than Istio's own is asked as often as the pod's environment says.
+// TestXDSKeepaliveFromBootstrap verifies that the xDS client uses the keepalive
+// settings from the pod's environment. This matters for an istiod that permits
+// fewer pings than Istio's default.
 func TestXDSKeepaliveFromBootstrap(t *testing.T) {
 	b := &bootstrap.Bootstrap{}
 	b.Discovery.KeepaliveInterval, b.Discovery.KeepaliveTimeout = 5*time.Minute, 20*time.Second

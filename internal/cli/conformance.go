@@ -16,7 +16,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/conformance"
 )
 
-// conformanceFlags are where the configuration, the waypoint and its clients' identities come from.
+// conformanceFlags holds the flags of "waypoint conformance". They select the
+// configuration, the waypoint under test and the issuer of the client
+// certificates.
 type conformanceFlags struct {
 	conformance.Options
 	namespace, output                string
@@ -189,7 +191,8 @@ func printJSON(cmd *cobra.Command, v any) error {
 	return e.Encode(v)
 }
 
-// plan reads the configuration and says what to ask.
+// buildPlan reads the configuration from the manifest files or from the
+// cluster, and generates the test requests for it.
 func (f *conformanceFlags) buildPlan(
 	ctx context.Context, cmd *cobra.Command, cluster *conformance.Cluster,
 ) (*conformance.Plan, error) {
@@ -226,13 +229,18 @@ func (f *conformanceFlags) buildPlan(
 	return conformance.NewPlan(set, f.Options)
 }
 
-// client finds the way to the waypoint, and who makes the certificates.
+// newClient returns the client that sends the test requests. It starts port
+// forwards to the waypoint and to istiod unless the flags specify their
+// addresses. Client certificates are signed with --ca-cert if that is set, and
+// by istiod otherwise.
 func (f *conformanceFlags) newClient(ctx context.Context, cluster *conformance.Cluster) (*conformance.Client, error) {
 	c := &conformance.Client{Waypoint: f.waypointAddr, Identity: f.waypointIdentity}
 	gateway := f.Gateway[strings.Index(f.Gateway, "/")+1:]
 	var err error
 	if c.Waypoint == "" {
-		if c.Identity == "" { // so that it is this waypoint that answers
+		// Expect the Gateway's identity, so that no other proxy is tested by
+		// mistake.
+		if c.Identity == "" {
 			if c.Identity, err = cluster.WaypointIdentity(ctx, f.namespace, gateway); err != nil {
 				return nil, err
 			}

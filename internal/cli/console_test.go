@@ -14,8 +14,9 @@ import (
 
 var update = flag.Bool("update", false, "rewrite what the examples of the documents and of testdata print")
 
-// Every example of the documents is run, and so are the fixtures of testdata/authz, which have the same form: prose, files,
-// and commands with what they print.
+// TestConsoleExamples runs the console examples in the documentation and
+// verifies their output. It also runs the fixtures in testdata/authz, which
+// have the same format: prose, files, and commands with their expected output.
 func TestConsoleExamples(t *testing.T) {
 	fixtures, err := filepath.Glob("testdata/authz/*.txt")
 	if err != nil || len(fixtures) == 0 {
@@ -25,7 +26,8 @@ func TestConsoleExamples(t *testing.T) {
 	if err != nil || len(pages) == 0 {
 		t.Fatal("no pages", err)
 	}
-	// authz/internal/outside runs the Go guide, and the lab runs the guide that needs a cluster.
+	// Skip the Go guide, which authz/internal/outside runs, and the guide that
+	// needs a cluster, which e2e/lab runs.
 	pages = slices.DeleteFunc(pages, func(page string) bool {
 		return strings.HasSuffix(page, "-in-go.md") || strings.HasSuffix(page, "verify-policy-enforcement.md")
 	})

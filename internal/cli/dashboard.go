@@ -50,8 +50,9 @@ kubectl, and permission to list pods and to create pods/portforward.`,
 	return c
 }
 
-// dashboardPort differs from the admin port, so that a dashboard does not get
-// in the way of kubectl port-forward.
+// dashboardPort is the default port of "waypoint dashboard". It differs from
+// the admin port so that it does not conflict with a kubectl port-forward to
+// that port.
 const dashboardPort = 15080
 
 // listenLoopback opens the dashboard's port. The dashboard has no

@@ -11,7 +11,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/demo"
 )
 
-// addresses reads those that the user has named.
+// normalizeDemoAddresses validates the --listen and --backend addresses in o
+// and rewrites them in host:port form.
 func normalizeDemoAddresses(o *demo.Options) (err error) {
 	if o.Listen != "" {
 		if o.Listen, err = parseListenAddress(o.Listen, 8080); err != nil {
@@ -72,7 +73,7 @@ the complete mesh.`,
 			}
 			err := demo.Once(cmd.Context(), o)
 			if errors.Is(err, demo.ErrUnexpected) {
-				return exitCode(1) // the table has said it
+				return exitCode(1) // the table already shows the failure
 			}
 			return err
 		},

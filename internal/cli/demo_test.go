@@ -17,7 +17,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/demo"
 )
 
-// The whole demo, in this process, over real sockets.
+// TestDemoOnce runs the complete demo scenario in this process, over real
+// sockets.
 func TestDemoOnce(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
@@ -31,7 +32,10 @@ func TestDemoOnce(t *testing.T) {
 	checkSuggestedPolicies(t, log)
 }
 
-// policiesOfTheDemo makes policies of the demo's own access log, and asks them about it: they refuse what the demo's refused, and nothing that was allowed.
+// checkSuggestedPolicies generates policies from the demo's access log with
+// "authz suggest" and replays the log against them. It verifies that they deny
+// some requests, as the demo's policies did, but not the request that the demo
+// allowed.
 func checkSuggestedPolicies(t *testing.T, log string) {
 	t.Helper()
 	seen := filepath.Join(filepath.Dir(log), "seen.yaml")
@@ -68,7 +72,7 @@ func checkSuggestedPolicies(t *testing.T, log string) {
 	}
 }
 
-// output may be written and read at the same time.
+// A syncBuffer is a buffer that is safe for concurrent reads and writes.
 type syncBuffer struct {
 	mu  sync.Mutex
 	buf bytes.Buffer
@@ -96,7 +100,8 @@ func (o *syncBuffer) waitFor(t *testing.T, text string) {
 	t.Fatalf("never printed %q:\n%s", text, o.String())
 }
 
-// Manifests of a directory are taken, and taken again when they change; what is wrong with them does not end the demo.
+// TestDemoReload verifies that the demo loads manifests from a directory,
+// reloads them when they change, and keeps running if they are invalid.
 func TestDemoReload(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"mesh.yaml", "policy.yaml"} {
@@ -146,7 +151,8 @@ func TestDemoReload(t *testing.T) {
 		t.Fatal(err)
 	}
 	draft := filepath.Join(t.TempDir(), "draft")
-	write := func(text string) { // by a rename, so that the file is never seen empty
+	// Write by renaming, so that the demo never sees an empty file.
+	write := func(text string) {
 		t.Helper()
 		if err := errors.Join(os.WriteFile(draft, []byte(text), 0o600), os.Rename(draft, policy)); err != nil {
 			t.Fatal(err)
@@ -165,7 +171,8 @@ func TestDemoReload(t *testing.T) {
 		t.Errorf("POST after it was allowed: %d, want 200", got)
 	}
 
-	// What only the waypoint finds out is taken back as a whole.
+	// A change that only the waypoint detects as invalid is rolled back
+	// completely.
 	route := filepath.Join(dir, "route.yaml")
 	broken := strings.Replace(testRouteYAML, "VALUE", "'/('", 1)
 	if err := os.WriteFile(route, []byte(broken), 0o600); err != nil {

@@ -10,8 +10,10 @@ import (
 	"testing"
 )
 
-// ranBy says which test runs a command of the documents, by what the command begins with. Examples with their output (blocks of language console) are
-// TestConsole's, and what this table does not have is run here.
+// commandsTestedElsewhere lists, by prefix, the documented commands that
+// another test runs, and names that test. TestConsoleExamples runs the examples
+// in "console" code blocks. TestDocumentedCommandsAreTested runs all remaining
+// commands.
 var commandsTestedElsewhere = []struct{ prefix, test string }{
 	{"kubectl ", "e2e/lab/docs_test.go, which has the list of those that need more than the lab"},
 	{"istioctl ", "the same"},
@@ -42,13 +44,16 @@ var commandsTestedElsewhere = []struct{ prefix, test string }{
 }
 
 var (
-	// typed is a line that somebody types, rather than one that a program prints.
+	// commandLinePattern matches a line that is a command for the user to type,
+	// as opposed to program output.
 	commandLinePattern = regexp.MustCompile(
 		`^(?:\$ )?((?:cd|curl|docker|go|helm|istioctl|kind|kubectl|make|podman|skopeo|waypoint) .*)$`)
 	curlPattern = regexp.MustCompile(`^curl (?:-X ([A-Z]+) )?http://127\.0\.0\.1:8080(/\S*) +# (\d+)`)
 )
 
-// Every command of the documents is run by a test. `waypoint demo` is run here, and the requests after it are sent to it.
+// TestDocumentedCommandsAreTested verifies that every command in the
+// documentation is run by some test. It runs "waypoint demo" itself and sends
+// the curl requests that follow to that demo.
 func TestDocumentedCommandsAreTested(t *testing.T) {
 	policy, err := os.ReadFile("../demo/default/policy.yaml")
 	if err != nil {
@@ -68,7 +73,7 @@ func TestDocumentedCommandsAreTested(t *testing.T) {
 			if err := os.WriteFile("policy.yaml", policy, 0o600); err != nil {
 				t.Fatal(err)
 			}
-			var address string // of the demo, when it runs
+			var address string // the running demo's address, if any
 			for _, line := range commandsInPage(text) {
 				command, _, _ := strings.Cut(line, "  # ")
 				request := curlPattern.FindStringSubmatch(line)
@@ -90,7 +95,8 @@ func TestDocumentedCommandsAreTested(t *testing.T) {
 	}
 }
 
-// typedIn returns the commands in the blocks of a page that have no language.
+// commandsInPage returns the commands in the code blocks of a Markdown page
+// that have no language tag.
 func commandsInPage(text string) (lines []string) {
 	language, inside := "", false
 	for _, line := range strings.Split(text, "\n") {
@@ -105,7 +111,8 @@ func commandsInPage(text string) (lines []string) {
 	return lines
 }
 
-// demoFor runs the demo until the test ends, and returns the address that it prints.
+// startDemo runs the demo until the test ends and returns the listen address
+// that the demo prints.
 func startDemo(t *testing.T, args []string) string {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())

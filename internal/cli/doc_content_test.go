@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// TestSearchTerms checks that a reader who searches for a usual term of the
-// field finds the page that covers the topic.
+// TestDocsContainSearchTerms verifies that a reader who searches for a common
+// technical term finds the page that covers the topic.
 func TestDocsContainSearchTerms(t *testing.T) {
 	for page, terms := range map[string][]string{
 		"BENCHMARKS.md":                   {"benchmark", "latency", "throughput", "P99"},
@@ -55,7 +55,7 @@ func TestDocsContainSearchTerms(t *testing.T) {
 	}
 }
 
-// benchmarkFigure returns one cell of a scenario's table in BENCHMARKS.md,
+// benchmarkCell returns one cell of a scenario's table in BENCHMARKS.md,
 // without its unit and ratio.
 func benchmarkCell(t *testing.T, report, scenario, proxy, column string) string {
 	t.Helper()
@@ -76,7 +76,8 @@ func benchmarkCell(t *testing.T, report, scenario, proxy, column string) string 
 	return ""
 }
 
-// TestReadmeBenchmarks checks the README's figures against BENCHMARKS.md.
+// TestReadmeMatchesBenchmarks verifies that the measurements in README.md match
+// those in BENCHMARKS.md.
 func TestReadmeMatchesBenchmarks(t *testing.T) {
 	readme, report := readPage(t, repoRoot+"README.md"), readPage(t, repoRoot+"BENCHMARKS.md")
 	for _, row := range []struct{ label, scenario, column string }{

@@ -10,7 +10,8 @@ import (
 	"testing"
 )
 
-// checkout is the path from this package to the root of the repository.
+// repoRoot is the relative path from this package to the root of the
+// repository.
 const repoRoot = "../../"
 
 var (
@@ -34,7 +35,8 @@ func manualPages(t *testing.T) (pages []string) {
 	return pages
 }
 
-// allPages returns the manual, the top-level pages and the chart's README.
+// allPages returns the paths of the Markdown files under docs and in the
+// repository root, and of the chart's README.
 func allPages(t *testing.T) []string {
 	t.Helper()
 	top, err := filepath.Glob(repoRoot + "*.md")
@@ -60,7 +62,8 @@ func hasAnchor(page, anchor string) bool {
 	})
 }
 
-// TestLinks checks that every relative link and anchor resolves.
+// TestDocLinksResolve verifies that every relative link and anchor in the
+// documentation resolves.
 func TestDocLinksResolve(t *testing.T) {
 	for _, page := range allPages(t) {
 		for _, m := range linkPattern.FindAllStringSubmatch(readPage(t, page), -1) {
@@ -83,7 +86,8 @@ func TestDocLinksResolve(t *testing.T) {
 	}
 }
 
-// TestIndex checks that the manual's index links to every page.
+// TestDocIndexLinksEveryPage verifies that docs/README.md links to every page
+// under docs.
 func TestDocIndexLinksEveryPage(t *testing.T) {
 	index := readPage(t, repoRoot+"docs/README.md")
 	for _, page := range manualPages(t) {

@@ -33,7 +33,8 @@ func (f *clusterFlags) register(c *cobra.Command) {
 		"kubectl command and extra arguments, separated by commas, such as kubectl,--as,admin")
 }
 
-// command returns the kubectl command with the arguments that select the cluster.
+// kubectlCommand returns the kubectl command with the arguments that select the
+// cluster.
 func (f *clusterFlags) kubectlCommand() kubectl.Command {
 	k := slices.Clone(f.kubectl)
 	if len(k) == 0 {

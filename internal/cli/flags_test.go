@@ -78,7 +78,8 @@ func TestPreflightReadsOneFile(t *testing.T) {
 	}
 }
 
-// Every command that runs kubectl passes --context and --kubeconfig on to it.
+// TestClusterFlagsReachKubectl verifies that every command that runs kubectl
+// passes --context and --kubeconfig to it.
 func TestClusterFlagsReachKubectl(t *testing.T) {
 	if runtime.GOOS == "windows" && os.Getenv("CI") != "true" {
 		t.Skip("the fake kubectl is a shell script, which Windows cannot run")
@@ -113,7 +114,8 @@ func TestCommandsAreGrouped(t *testing.T) {
 	}
 }
 
-// A flag whose help lists its values ("format: text or json") completes them.
+// TestFlagValuesAreCompleted verifies that shell completion offers the values
+// of every flag whose help lists them, as in "format: text or json".
 func TestFlagValuesAreCompleted(t *testing.T) {
 	choices := regexp.MustCompile(`: (\w+(?:, \w+)* or \w+|json) *$`)
 	remarks := regexp.MustCompile(` \([^)]*\)`)

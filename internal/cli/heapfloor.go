@@ -7,22 +7,31 @@ import (
 	"runtime/metrics"
 )
 
-// youngHeap is the size up to which the heap grows before garbage is collected. By Go's default a collection is due when the heap
-// has doubled; a waypoint's holds some 8 MB, so that under load there would be a dozen collections a second, for a tenth of the
-// time of a gRPC call. With 32 MiB there are a quarter as many, and the process takes up to 20 MB more while it is busy. Beyond that size the default is right.
+// heapFloorBytes is the size that the heap may grow to before garbage is
+// collected.
+//
+// By default, Go collects when the heap has doubled. A waypoint's live heap is
+// about 8 MB, so under load there would be about a dozen collections per
+// second, which cost a tenth of the time of a gRPC call. A floor of 32 MiB cuts
+// the number of collections to a quarter, and the process uses up to 20 MB more
+// while it is busy. For larger heaps, Go's default is appropriate.
 const heapFloorBytes = 32 << 20
 
-// heapFloor keeps the collector from starting below a size of the heap. The runtime knows only a percentage of what is alive, so
-// that is set anew after each collection. A GOGC of the environment wins: then nothing is done.
+// enableHeapFloor keeps the garbage collector from running while the heap is
+// smaller than heapFloorBytes. The runtime supports only a percentage of the
+// live heap, so the percentage is recomputed after each collection. If GOGC is
+// set in the environment, enableHeapFloor does nothing.
 //
-// The memory limit is the runtime's own business, and still holds: near it, garbage is collected earlier than by percentage.
+// The runtime's memory limit still applies. Near that limit, the runtime
+// collects earlier than the percentage requires.
 func enableHeapFloor() {
 	if os.Getenv("GOGC") != "" {
 		return
 	}
 	floor := uint64(heapFloorBytes)
 	if limit := debug.SetMemoryLimit(-1); limit > 0 {
-		floor = min(floor, uint64(limit)/4) // of a small container, most is for what is alive
+		// In a small container, leave most of the memory for live objects.
+		floor = min(floor, uint64(limit)/4)
 	}
 	f := &gcTuner{floor: floor, gcPercent: defaultGCPercent, samples: []metrics.Sample{
 		{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/stack:bytes"}, {Name: "/gc/scan/globals:bytes"},
@@ -38,12 +47,15 @@ type gcTuner struct {
 }
 
 const (
-	defaultGCPercent = 100 // Go's
-	// mostPercent bounds what a heap of nearly nothing would ask for.
+	defaultGCPercent = 100 // Go's default GOGC
+	// maxGCPercent caps the GC percentage, which would otherwise be huge for a
+	// nearly empty heap.
 	maxGCPercent = 800
 )
 
-// arm has adjust called after the next collection: that is when an object without a reference is finalised.
+// scheduleAdjust arranges for adjustGCPercent to be called after the next
+// garbage collection, and after each later one. It uses the finalizer of an
+// unreferenced object to detect a collection.
 func (f *gcTuner) scheduleAdjust() {
 	runtime.SetFinalizer(&struct{ _ [16]byte }{}, func(any) {
 		f.adjustGCPercent()
@@ -51,23 +63,28 @@ func (f *gcTuner) scheduleAdjust() {
 	})
 }
 
-// adjust is called by one goroutine at a time.
+// adjustGCPercent recomputes the GC percentage from the current live heap size.
+// It must not be called concurrently.
 func (f *gcTuner) adjustGCPercent() {
 	metrics.Read(f.samples)
 	percent := gcPercentForFloor(f.floor, f.samples[0].Value.Uint64(),
 		f.samples[1].Value.Uint64()+f.samples[2].Value.Uint64())
-	// To set it stops the world for some microseconds: not for trifles.
+	// SetGCPercent stops the world for some microseconds, so skip changes of
+	// 10% or less.
 	if d := percent - f.gcPercent; d*10 < -f.gcPercent || d*10 > f.gcPercent {
 		f.gcPercent = percent
 		debug.SetGCPercent(percent)
 	}
 }
 
-// floorPercent is the percentage by which the runtime comes to the floor: it lets the heap grow to
-// live + (live + roots) × percent / 100 (runtime.SetGCPercent's documentation, since Go 1.18).
+// gcPercentForFloor returns the GC percentage at which the heap grows to floor
+// bytes before the next collection, clamped between defaultGCPercent and
+// maxGCPercent. Since Go 1.18, the runtime lets the heap grow to live + (live +
+// roots) × percent / 100, according to the documentation of SetGCPercent.
 func gcPercentForFloor(floor, live, roots uint64) int {
 	if live >= floor {
 		return defaultGCPercent
 	}
-	return int(min(max((floor-live)*100/max(live+roots, 1), defaultGCPercent), maxGCPercent)) //nolint:gosec // bounded
+	// The clamped value fits in an int.
+	return int(min(max((floor-live)*100/max(live+roots, 1), defaultGCPercent), maxGCPercent))
 }

@@ -8,8 +8,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/accesslog"
 )
 
-// processLog returns the logger of the process and the files behind it. No line is waited for: a log agent that hangs must not stop the
-// proxy. What is lost is counted, and said when lines get through again.
+// newProcessLogger returns the process's logger and the log files that it
+// writes to. Logging never blocks, so a stalled log agent cannot stop the
+// proxy. Dropped lines are counted, and the count is logged once the output
+// accepts lines again.
 func newProcessLogger(out io.Writer, asJSON bool, level *slog.LevelVar) (*slog.Logger, *accesslog.Files) {
 	var log *slog.Logger
 	files := accesslog.NewFiles(accesslog.FileOptions{Stdout: out})
@@ -20,7 +22,8 @@ func newProcessLogger(out io.Writer, asJSON bool, level *slog.LevelVar) (*slog.L
 	return log, files
 }
 
-// newLogger writes text, or JSON for --log_as_json, to w.
+// newLogger returns a logger that writes to w, as JSON if asJSON is set
+// (--log_as_json) and as plain text otherwise.
 func newLogger(w io.Writer, asJSON bool, level *slog.LevelVar) *slog.Logger {
 	o := &slog.HandlerOptions{Level: level}
 	if asJSON {
@@ -29,15 +32,18 @@ func newLogger(w io.Writer, asJSON bool, level *slog.LevelVar) *slog.Logger {
 	return slog.New(slog.NewTextHandler(w, o))
 }
 
-// levels are those of Istio's --log_output_level.
+// logLevels maps the level names of Istio's --log_output_level flag to slog
+// levels.
 var logLevels = map[string]slog.Level{
 	"debug": slog.LevelDebug, "info": slog.LevelInfo, "warn": slog.LevelWarn, "error": slog.LevelError,
 	"fatal": slog.LevelError,
 	"none":  slog.LevelError + 100,
 }
 
-// logLevel reads --log_output_level: "scope:level,…", of which the default scope's counts ("default" or "all", or a level alone). wrong are the
-// items that name no level.
+// parseLogLevel parses the value of --log_output_level, a comma-separated list
+// of scope:level items. It returns the level of the default scope, which is set
+// by the scope "default" or "all" or by a level without a scope. Other scopes
+// are ignored. It also returns the items whose level is invalid.
 func parseLogLevel(s string) (level slog.Level, invalid []string) {
 	level = slog.LevelInfo // Istio's default
 	for item := range strings.SplitSeq(s, ",") {

@@ -9,7 +9,9 @@ import (
 	"time"
 )
 
-// The log's reader hangs: nothing that logs waits for it. When it reads again, the log says how much is missing.
+// TestLoggingDoesNotBlockOnStalledReader verifies that logging does not block
+// when the log's reader stalls, and that the number of dropped lines is logged
+// once the reader resumes.
 func TestLoggingDoesNotBlockOnStalledReader(t *testing.T) {
 	reader, writer, err := os.Pipe()
 	if err != nil {
@@ -22,7 +24,7 @@ func TestLoggingDoesNotBlockOnStalledReader(t *testing.T) {
 	go func() {
 		defer close(written)
 		text := strings.Repeat("x", 1000)
-		for range 10_000 { // 10 MB, more than the pipe and the buffer hold
+		for range 10_000 { // 10 MB, more than pipe and buffer hold
 			log.Info(text)
 		}
 	}()
@@ -52,7 +54,8 @@ func TestLoggingDoesNotBlockOnStalledReader(t *testing.T) {
 	t.Error("what was logged before the end is missing")
 }
 
-// The process ends although nobody reads its log.
+// TestLogCloseDoesNotBlockOnStalledReader verifies that the process can exit
+// even if its log is not being read.
 func TestLogCloseDoesNotBlockOnStalledReader(t *testing.T) {
 	reader, writer, err := os.Pipe()
 	if err != nil {

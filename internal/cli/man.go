@@ -9,7 +9,9 @@ import (
 	"github.com/spf13/cobra/doc"
 )
 
-// releaseCommands write what a release has besides the binary. No binary has them: hence the tag.
+// releaseCommands returns the hidden commands that generate release artifacts,
+// currently the man pages. They are behind the "man" build tag so that released
+// binaries do not include them.
 func releaseCommands() []*cobra.Command {
 	return []*cobra.Command{{
 		Use:    "man DIR",
@@ -17,10 +19,10 @@ func releaseCommands() []*cobra.Command {
 		Hidden: true,
 		Args:   cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := os.MkdirAll(args[0], 0o755); err != nil { //nolint:gosec // pages are for everybody
+			if err := os.MkdirAll(args[0], 0o755); err != nil { // man pages are world-readable
 				return err
 			}
-			cmd.Root().DisableAutoGenTag = true // the day of the build
+			cmd.Root().DisableAutoGenTag = true // omit the build date
 			return doc.GenManTree(cmd.Root(),
 				&doc.GenManHeader{Section: "1", Source: "gowaypoint " + version, Manual: "gowaypoint"}, args[0])
 		},

@@ -8,24 +8,34 @@ import (
 	"time"
 )
 
-// memoryShare of the container's limit is the garbage collector's, as in pilot-agent; the rest is the kernel's, whose socket
-// buffers count against the same limit.
+// gcLimitFraction is the fraction of the container's memory limit that becomes
+// the garbage collector's limit, as in pilot-agent. The rest is left for the
+// kernel, whose socket buffers count against the same container limit.
 const gcLimitFraction = 0.9
 
-// resizeInterval is how often the container's limit is read again: Kubernetes can resize a pod in place.
+// memoryPollInterval is how often the container's memory limit is read again,
+// because Kubernetes can resize a pod in place.
 const memoryPollInterval = 10 * time.Second
 
-// containerMemory is the memory limit of the container.
+// containerMemory tracks the container's memory limit and derives the garbage
+// collector's limit from it.
 type containerMemory struct {
 	readLimit func() (bytes uint64, err error)
 	log       *slog.Logger
 
-	lastLimit uint64 // what the container had; 0: it had no limit
-	envLimit  int64  // a smaller GOMEMLIMIT of the environment, which wins; 0: there is none
+	// lastLimit is the container's most recent memory limit in bytes, or 0 if
+	// it has had no limit.
+	lastLimit uint64
+	// envLimit is the GOMEMLIMIT from the environment if that was below the
+	// container's limit, and 0 otherwise. It caps the garbage collector's
+	// limit.
+	envLimit int64
 }
 
-// limit gives the collector its limit at the start. A GOMEMLIMIT that equals the container's is what the stock template sets, and would leave nothing for
-// the kernel.
+// setInitialLimit sets the garbage collector's memory limit at startup. It
+// keeps a GOMEMLIMIT that is below the container's limit. It overrides a
+// GOMEMLIMIT equal to the container's limit, which Istio's default pod template
+// sets, because that would leave no memory for the kernel.
 func (m *containerMemory) setInitialLimit() {
 	set := debug.SetMemoryLimit(-1)
 	container, err := m.readLimit()
@@ -41,7 +51,8 @@ func (m *containerMemory) setInitialLimit() {
 	debug.SetMemoryLimit(m.gcLimit(container))
 }
 
-// of is the collector's limit in such a container.
+// gcLimit returns the garbage collector's memory limit for a container whose
+// limit is container bytes.
 func (m *containerMemory) gcLimit(container uint64) int64 {
 	limit := int64(float64(min(container, math.MaxInt64)) * gcLimitFraction)
 	if m.envLimit > 0 {
@@ -50,7 +61,8 @@ func (m *containerMemory) gcLimit(container uint64) int64 {
 	return limit
 }
 
-// watch calls set with the collector's limit whenever the container's has changed.
+// watch polls the container's memory limit until ctx is canceled. Whenever the
+// limit changes, it calls set with the new limit for the garbage collector.
 func (m *containerMemory) watch(ctx context.Context, set func(limit int64)) {
 	t := time.NewTicker(memoryPollInterval)
 	defer t.Stop()
@@ -62,7 +74,9 @@ func (m *containerMemory) watch(ctx context.Context, set func(limit int64)) {
 		}
 		container, err := m.readLimit()
 		if err != nil || container == m.lastLimit || container == 0 {
-			continue // a limit that has been taken away leaves the last one: it was enough so far
+			// If the limit was removed, keep the last one, which has been
+			// sufficient so far.
+			continue
 		}
 		m.log.Info("the container's memory limit has changed", "bytes", container, "before", m.lastLimit)
 		m.lastLimit = container

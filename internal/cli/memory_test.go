@@ -12,7 +12,9 @@ import (
 	"time"
 )
 
-// Kubernetes gives a running pod more memory, then less, and the waypoint hears of both. A smaller GOMEMLIMIT still holds.
+// TestMemoryLimitFollowsPodResize verifies that the garbage collector's limit
+// follows when Kubernetes raises and then lowers a running pod's memory limit.
+// A smaller GOMEMLIMIT still applies.
 func TestMemoryLimitFollowsPodResize(t *testing.T) {
 	before := debug.SetMemoryLimit(-1)
 	defer debug.SetMemoryLimit(before)
@@ -21,7 +23,7 @@ func TestMemoryLimitFollowsPodResize(t *testing.T) {
 		want        []int64
 	}{{1000 << 20, []int64{1800 << 20, 450 << 20}}, {600 << 20, []int64{600 << 20, 450 << 20}}} {
 		synctest.Test(t, func(t *testing.T) {
-			var container atomic.Uint64 // 0: no limit any more
+			var container atomic.Uint64 // 0 means that the limit was removed
 			container.Store(1000 << 20)
 			m := &containerMemory{readLimit: func() (uint64, error) {
 				if n := container.Load(); n > 0 {

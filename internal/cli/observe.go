@@ -19,13 +19,15 @@ import (
 // adminPort is the port of a waypoint's admin endpoints.
 const adminPort = replicas.AdminPort
 
-// observeHelp explains how top and tap select a waypoint.
+// observeHelp is the help text that explains how "waypoint top" and "waypoint
+// tap" select a waypoint.
 const observeHelp = `With -n or GATEWAY, the command uses kubectl to connect to all of the waypoint's
 pods, and follows them as they start and stop. GATEWAY defaults to the namespace's
 only waypoint, or to "waypoint". You need permission to list pods and to create
 pods/portforward. Otherwise, the command reads the single admin port at --admin.`
 
-// observeFlags select the waypoint that top, tap and dashboard show.
+// observeFlags holds the flags that select the waypoint for the top, tap and
+// dashboard commands.
 type observeFlags struct {
 	namespace, adminAddr string
 	cluster              clusterFlags
@@ -58,7 +60,8 @@ func (f *observeFlags) adminURL(c *cobra.Command, args []string) (string, error)
 	return base, nil
 }
 
-// follow connects to the waypoint's replicas, calls use, and disconnects.
+// withReplicas connects to the replicas of the selected waypoint, calls use,
+// and disconnects. An interrupt or a closed output pipe is not an error.
 func (f *observeFlags) withReplicas(
 	c *cobra.Command, args []string, use func(context.Context, *replicas.Set) error,
 ) error {
@@ -81,13 +84,15 @@ func (f *observeFlags) withReplicas(
 	return err
 }
 
-// unreachableAdmin returns the error for an admin port that does not respond.
+// adminUnreachableError wraps err, a failure to connect to the admin port, with
+// a hint about the flags to use.
 func adminUnreachableError(err error) error {
 	return fmt.Errorf("cannot reach the waypoint's admin port (use -n NAMESPACE for a waypoint in a cluster, or set "+
 		"the address with --admin): %w", err)
 }
 
-// printable replaces the characters of text that could control a terminal.
+// sanitizeForTerminal replaces every non-printable character in text with '?',
+// so that the result cannot control a terminal.
 func sanitizeForTerminal(text string) string {
 	return strings.Map(func(c rune) rune {
 		if unicode.IsPrint(c) {

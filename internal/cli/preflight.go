@@ -73,7 +73,7 @@ func checkConfigDump(in io.Reader, args []string, extensions []extend.Extension)
 		if err != nil {
 			return nil, err
 		}
-		defer func() { _ = f.Close() }() // it was read only
+		defer func() { _ = f.Close() }() // opened read-only
 		in, name = f, args[0]
 	}
 	d, err := preflight.Read(in)

@@ -48,7 +48,8 @@ identity from the environment variables in istiod's pod template.
   --proxyLogLevel, --proxyComponentLogLevel, --outlierLogPath   same as for Envoy
 
 Unknown flags are logged and ignored.`,
-		// The bootstrap reads the flags itself: those it does not know are reported and skipped.
+		// Package bootstrap parses the flags itself, so that unknown flags are
+		// logged and ignored.
 		DisableFlagParsing: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if slices.Contains(args, "--help") || slices.Contains(args, "-h") {
@@ -75,7 +76,9 @@ func runProxy(ctx context.Context, args []string, extensions []extend.Extension)
 	}
 	slog.SetDefault(log)
 	setStderrNonblocking()
-	signal.Ignore(syscall.SIGPIPE) // who reads the log may go away: then its lines are lost, and nothing else
+	// If the log's reader exits, log lines are lost but the proxy keeps
+	// running.
+	signal.Ignore(syscall.SIGPIPE)
 
 	b, err := bootstrap.Load(bootstrap.Options{
 		Args: append([]string{"proxy"}, args...), Env: os.Environ(), Version: version,
@@ -112,7 +115,8 @@ func runProxy(ctx context.Context, args []string, extensions []extend.Extension)
 		Registry: registry, LogDenialReasons: b.LogReasons, DisableFailureLog: b.DisableFailureLog,
 		ConnectionLifetime: b.ConnectionLifetime, MaxConnections: b.MaxConnections, TrustedGateways: b.TrustedGateways,
 		DialPolicy: dialPolicy(b),
-		// In the configuration, zero means "close immediately" instead of "default".
+		// A drain duration of zero in ProxyConfig means "close immediately",
+		// but a zero DrainTime would select the default.
 		DrainTime: max(b.ProxyConfig.GetDrainDuration().AsDuration(), time.Nanosecond),
 		Drain: waypoint.DrainOptions{
 			GracePeriod: b.Drain.Termination, ExitOnZeroStreams: b.Drain.ExitOnZero, MinDuration: b.Drain.Minimum,
@@ -130,7 +134,10 @@ func runProxy(ctx context.Context, args []string, extensions []extend.Extension)
 	return serveWithAdmin(ctx, server, b, level, quit, log)
 }
 
-// reach is where names may lead that clients choose: neither to this node nor to what only this pod can reach, unless it is allowed.
+// dialPolicy returns the restrictions on the addresses that client-chosen host
+// names may resolve to. Such a name must not resolve to this node or to an
+// address that only this pod can reach, unless the bootstrap configuration
+// allows it.
 func dialPolicy(b *bootstrap.Bootstrap) cluster.DialPolicy {
 	r := cluster.DialPolicy{LocalAddrs: slices.Clone(b.IPs), Allowed: b.DynamicDNSAllowedRanges}
 	if b.NodeIP.IsValid() {
@@ -139,7 +146,8 @@ func dialPolicy(b *bootstrap.Bootstrap) cluster.DialPolicy {
 	return r
 }
 
-// serveWithAdmin runs the server and its admin ports; these answer through the drain.
+// serveWithAdmin runs the server and its admin ports until ctx is canceled or
+// either fails. The admin ports keep responding while the server drains.
 func serveWithAdmin(
 	ctx context.Context, server *waypoint.Server, b *bootstrap.Bootstrap, level *slog.LevelVar, quit func(),
 	log *slog.Logger,
@@ -167,7 +175,8 @@ func serveWithAdmin(
 	return nil
 }
 
-// leftOut names the settings that the bootstrap has read and that nothing here acts on.
+// ignoredSettings returns a report for each setting that package bootstrap
+// parsed but that the proxy does not implement.
 func ignoredSettings(b *bootstrap.Bootstrap) []bootstrap.SettingReport {
 	var out []bootstrap.SettingReport
 	add := func(set bool, loud bool, field, value, reason string) {
@@ -196,7 +205,9 @@ func logStart(log *slog.Logger, b *bootstrap.Bootstrap) {
 	}
 }
 
-// Where Istio's agent looks for istiod's root certificate, relative to the root directory: first what people mount themselves.
+// These are the paths, relative to the root directory, at which Istio's agent
+// looks for istiod's root certificate. A certificate mounted by the user takes
+// precedence.
 const (
 	mountedRootCertPath = "etc/certs/root-cert.pem"
 	istiodRootCertPath  = "var/run/secrets/istio/root-cert.pem"
@@ -228,7 +239,10 @@ func xdsConfig(b *bootstrap.Bootstrap) xdsclient.Config {
 	return c
 }
 
-// roots reads istiod's root certificates anew for each connection: the file is a ConfigMap that may change.
+// loadRootCAs reads istiod's root certificates from file, from the default
+// paths if file is empty, or from the system pool if file is "SYSTEM". It is
+// called for each new connection because the file is a mounted ConfigMap that
+// can change.
 func loadRootCAs(root, file string) (*x509.CertPool, error) {
 	if file == "SYSTEM" {
 		return x509.SystemCertPool()

@@ -13,7 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/complete"
 )
 
-// requestPorts are those that pilot-agent allows.
+// allowedDebugPorts are the ports that "waypoint request" can send to. They
+// match the ports that pilot-agent allows.
 var allowedDebugPorts = map[int]bool{15000: true, 15020: true, 15021: true, 15004: true}
 
 func requestCommand() *cobra.Command {
@@ -39,10 +40,13 @@ func requestCommand() *cobra.Command {
 	return c
 }
 
-// requestTimeout is pilot-agent's.
+// requestTimeout is the timeout of "waypoint request". It matches pilot-agent's
+// timeout.
 const requestTimeout = 60 * time.Second
 
-// request prints what base+path answers. A status above 399 is an error, save 404, as with pilot-agent.
+// sendAdminRequest sends an HTTP request to base+path and writes the response
+// body to out. As in pilot-agent, a status of 400 or above is an error, except
+// for 404.
 func sendAdminRequest(ctx context.Context, out io.Writer, base, method, path, body string) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()

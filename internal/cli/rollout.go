@@ -14,7 +14,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/rollout"
 )
 
-// rolloutFlags are those of apply, canary and delete.
+// rolloutFlags holds the flags shared by the apply, canary, delete and status
+// commands.
 type rolloutFlags struct {
 	namespace string
 	cluster   clusterFlags
@@ -37,7 +38,9 @@ func (f *rolloutFlags) registerWithConfirm(c *cobra.Command) *cobra.Command {
 	return f.register(c)
 }
 
-// do prints the steps, or does them. It does neither if they would leave a policy without anybody who enforces it, unless told to go on.
+// runSteps prints the kubectl commands of steps, or runs them if --yes is set.
+// If the steps would leave a policy unenforced, it lists the policies and
+// returns an error instead, unless --force is set.
 func (f *rolloutFlags) runSteps(
 	c *cobra.Command, state *rollout.NamespaceState, steps []rollout.Step, notes ...string,
 ) error {
@@ -179,7 +182,8 @@ and stops, unless you pass --force.`,
 	return f.registerWithConfirm(c)
 }
 
-// percent reads 10 and 10%.
+// parsePercent parses an integer from 0 to 100 with an optional percent sign,
+// such as "10" or "10%".
 func parsePercent(s string) (int, error) {
 	n, err := strconv.Atoi(strings.TrimSuffix(s, "%"))
 	if err != nil || n < 0 || n > 100 {

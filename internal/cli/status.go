@@ -75,8 +75,8 @@ Exits with code 1 if any check fails. Warnings do not affect the exit code.`,
 	return f.register(c)
 }
 
-// awaitStatus repeats check until it passes or the time is up, and returns the
-// last report.
+// awaitStatus calls check once a second until the report passes with no rollout
+// in progress, or until limit has elapsed. It returns the last report.
 func awaitStatus(ctx context.Context, limit time.Duration, log io.Writer, check func() (*rollout.Report, error),
 ) (*rollout.Report, error) {
 	deadline, last := time.Now().Add(limit), ""

@@ -2,12 +2,18 @@ package cli
 
 import "golang.org/x/sys/unix"
 
-// stderrRoom is what a pipe may hold without privileges: a crash with the stacks of a busy proxy fits in it.
+// stderrPipeSize is the largest pipe buffer that an unprivileged process can
+// request. It is large enough for the goroutine stacks of a busy proxy that
+// crashes.
 const stderrPipeSize = 1 << 20
 
-// neverWaitForStderr makes writes to standard error fail where nobody reads it. Go's runtime writes there when a crash ends the process,
-// which would otherwise hang and keep its port. Only a pipe of its own is changed: if standard output is the same one, log lines
-// would be lost whenever it is full for a moment.
+// setStderrNonblocking makes writes to standard error fail instead of blocking
+// when its pipe is full. The Go runtime writes crash reports there, and a
+// crashed process would otherwise hang while still holding its port.
+//
+// It does nothing unless standard error is a pipe separate from standard
+// output. On a shared pipe, log lines would be lost whenever the pipe was
+// briefly full.
 func setStderrNonblocking() {
 	const stdout, stderr = 1, 2
 	var out, err unix.Stat_t
@@ -17,6 +23,6 @@ func setStderrNonblocking() {
 	if err.Mode&unix.S_IFMT != unix.S_IFIFO || err.Dev == out.Dev && err.Ino == out.Ino {
 		return
 	}
-	_, _ = unix.FcntlInt(stderr, unix.F_SETPIPE_SZ, stderrPipeSize) // it stays as it is, then
-	_ = unix.SetNonblock(stderr, true)                              // likewise
+	_, _ = unix.FcntlInt(stderr, unix.F_SETPIPE_SZ, stderrPipeSize) // best effort
+	_ = unix.SetNonblock(stderr, true)                              // best effort
 }

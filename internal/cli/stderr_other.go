@@ -2,5 +2,6 @@
 
 package cli
 
-// neverWaitForStderr does something on Linux only, where the proxy runs in pods.
+// setStderrNonblocking does nothing on this platform. It is only needed on
+// Linux, where the proxy runs in pods.
 func neverWaitForStderr() {}

@@ -73,21 +73,23 @@ each replica. The output reports how many were skipped.
 	return c
 }
 
-// showTap prints the stream of a single admin port until ctx is canceled.
+// printTapStream prints the tap stream at address, the URL of a single
+// waypoint's /tap endpoint, until ctx is canceled.
 func printTapStream(ctx context.Context, address string, raw bool, out io.Writer) error {
 	err := replicas.ReadTap(ctx, address, tapPrinter(out, raw))
 	var unreachable *url.Error
 	switch {
 	case ctx.Err() != nil:
-		return nil //nolint:nilerr // An interrupt is the normal way to stop.
+		return nil //nolint:nilerr // an interrupt is the normal way to stop
 	case errors.As(err, &unreachable):
 		return adminUnreachableError(err)
 	}
 	return err
 }
 
-// tapPrinter returns a function that prints a line as text, or as JSON if raw
-// is set. It omits heartbeats.
+// tapPrinter returns a function that writes a tap line to out, in
+// human-readable form or, if raw is set, as JSON. The function omits
+// heartbeats.
 func tapPrinter(out io.Writer, raw bool) func(*admin.TapLine) error {
 	return func(l *admin.TapLine) (err error) {
 		switch {
@@ -101,7 +103,8 @@ func tapPrinter(out io.Writer, raw bool) func(*admin.TapLine) error {
 	}
 }
 
-// tapText is a line for people.
+// formatTapLine formats l in human-readable form. If requests were skipped, the
+// result starts with a line that reports how many.
 func formatTapLine(l *admin.TapLine) string {
 	missed := ""
 	if l.Missed > 0 {

@@ -20,8 +20,8 @@ type topOptions struct {
 	interval   time.Duration
 	once, json bool
 	maxRows    int
-	// stay is the longest time between two samples. The waypoint stops counting
-	// after 30 seconds without one.
+	// keepaliveInterval is the longest time between two samples. The waypoint
+	// stops collecting per-route statistics after 30 seconds without a sample.
 	keepaliveInterval time.Duration
 }
 
@@ -67,7 +67,7 @@ client is watching, so the first figures appear after one interval.
 	return c
 }
 
-// A sampler returns a waypoint's current totals.
+// A sampler returns a waypoint's current cumulative traffic statistics.
 type sampler func(context.Context) (*admin.TopSnapshot, error)
 
 // run prints the statistics of each interval until ctx is canceled.
@@ -85,7 +85,8 @@ func (o *topOptions) run(ctx context.Context, out io.Writer, sample sampler) err
 		case <-ctx.Done():
 			return nil
 		case <-keepalive.C:
-			_, _ = sample(ctx) // The sample at the end of the interval reports any error.
+			// The sample at the end of the interval reports any error.
+			_, _ = sample(ctx)
 			continue
 		case <-tick.C:
 		}
@@ -104,7 +105,8 @@ func (o *topOptions) run(ctx context.Context, out io.Writer, sample sampler) err
 	}
 }
 
-// clearScreen puts the cursor at the top left and clears what is behind it.
+// clearScreen is the ANSI escape sequence that moves the cursor to the top left
+// and clears the screen.
 const clearScreen = "\x1b[H\x1b[2J"
 
 func (o *topOptions) printWindow(out io.Writer, w *top.Window) error {

@@ -19,7 +19,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/demo"
 )
 
-// runTop runs the command and returns what it printed to out.
+// runTop runs "waypoint top" with args and returns the output that it wrote to
+// out.
 func runTop(ctx context.Context, t *testing.T, out *syncBuffer, args ...string) string {
 	t.Helper()
 	root := newRootCommand()
@@ -31,7 +32,8 @@ func runTop(ctx context.Context, t *testing.T, out *syncBuffer, args ...string) 
 	return out.String()
 }
 
-// What `waypoint top` shows of a real waypoint in this process, whose policy allows GET alone.
+// TestTopShowsLiveTraffic verifies the output of "waypoint top" for a real
+// waypoint that runs in this process and whose policy allows only GET requests.
 func TestTopShowsLiveTraffic(t *testing.T) {
 	ctx, cancel := context.WithCancel(context.Background())
 	out := &syncBuffer{}
@@ -52,7 +54,8 @@ func TestTopShowsLiveTraffic(t *testing.T) {
 	}
 	in, adminURL := after("  listen   "), strings.TrimSuffix(after("admin    "), "/config_dump")
 
-	// Each look at the admin port comes after some requests, so that no window is empty.
+	// Send some requests before each sample of the admin port, so that no
+	// interval is empty.
 	target, err := url.Parse(adminURL)
 	if err != nil {
 		t.Fatal(err)
@@ -87,7 +90,7 @@ func TestTopShowsLiveTraffic(t *testing.T) {
 		t.Errorf("%+v", p)
 	}
 
-	// Without --once it goes on, until somebody ends it.
+	// Without --once, the command keeps printing until it is interrupted.
 	live, end := context.WithTimeout(ctx, 15*time.Second)
 	defer end()
 	tables := &syncBuffer{}
@@ -106,7 +109,9 @@ func TestTopShowsLiveTraffic(t *testing.T) {
 	}
 }
 
-// In a long window the waypoint is looked at meanwhile, or it would stop counting.
+// TestTopKeepsSamplingDuringLongInterval verifies that "waypoint top" samples
+// the waypoint within a long interval. Otherwise the waypoint would stop
+// collecting statistics.
 func TestTopKeepsSamplingDuringLongInterval(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -115,7 +120,7 @@ func TestTopKeepsSamplingDuringLongInterval(t *testing.T) {
 		if samples.Add(1) == 4 {
 			cancel()
 		}
-		_, _ = w.Write([]byte("{}")) // to memory
+		_, _ = w.Write([]byte("{}"))
 	}))
 	defer s.Close()
 	o := topOptions{interval: time.Hour, once: true, keepaliveInterval: 50 * time.Millisecond}
@@ -127,7 +132,8 @@ func TestTopKeepsSamplingDuringLongInterval(t *testing.T) {
 	}
 }
 
-// What is wrong is said so that one knows what to do.
+// TestTopErrorMessages verifies that the errors of "waypoint top" explain how
+// to fix the problem.
 func TestTopErrorMessages(t *testing.T) {
 	other := httptest.NewServer(http.NotFoundHandler())
 	defer other.Close()

@@ -13,7 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/bootstrap"
 )
 
-// version is set by the linker: -X github.com/gowaypoint/gowaypoint/extend/program.version=1.2.3.
+// version is the release version. The linker sets it with -X
+// github.com/gowaypoint/gowaypoint/internal/cli.version=1.2.3.
 var version = "0.1.0"
 
 func versionCommand() *cobra.Command {
@@ -52,7 +53,10 @@ func versionString() string {
 		runtime.Version(), bootstrap.IstioVersion)
 }
 
-// revision is the commit that the binary was built from. `go install …@latest` knows the module's version alone, which is a tag, or has the commit at its end.
+// buildRevision returns the commit that the binary was built from. A binary
+// built by "go install ...@latest" records only its module version. In that
+// case buildRevision returns the tag, or the commit at the end of the
+// pseudo-version.
 func buildRevision() string {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
@@ -68,7 +72,8 @@ func buildRevision() string {
 
 const unknownRevision = "unknown"
 
-// pseudoVersion is that of a commit without a tag: time and commit are its last parts.
+// pseudoVersionPattern matches the timestamp and commit at the end of a Go
+// module pseudo-version, and captures the commit.
 var pseudoVersionPattern = regexp.MustCompile(`[-.]\d{14}-([0-9a-f]{12})$`)
 
 func moduleRevision(version string) string {

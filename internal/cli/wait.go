@@ -10,7 +10,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// healthPort is where the kubelet asks whether a waypoint is ready.
+// healthPort is the port of the waypoint's readiness endpoint, which the
+// kubelet probes.
 const healthPort = 15021
 
 func waitCommand() *cobra.Command {
@@ -21,7 +22,7 @@ func waitCommand() *cobra.Command {
 		Short: "Wait until the waypoint is ready",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if !strings.Contains(url, "://") { // an address, as other commands take it
+			if !strings.Contains(url, "://") { // a plain address, as in other commands
 				address, err := parseHostPort(url, healthPort)
 				if err != nil {
 					return usageError{fmt.Errorf("--url: %w", err)}
@@ -34,7 +35,7 @@ func waitCommand() *cobra.Command {
 			return waitUntilReady(ctx, client, url, time.Duration(period)*time.Millisecond)
 		},
 	}
-	// pilot-agent's flags and defaults.
+	// The flag names and defaults match pilot-agent's.
 	c.Flags().IntVar(&timeout, "timeoutSeconds", 60, "maximum time to wait, in seconds")
 	c.Flags().IntVar(&requestMillis, "requestTimeoutMillis", 500, "timeout for each request, in milliseconds")
 	c.Flags().IntVar(&period, "periodMillis", 500, "time between requests, in milliseconds")
@@ -52,7 +53,9 @@ func waitUntilReady(ctx context.Context, client *http.Client, url string, period
 		resp, err := client.Do(req)
 		switch {
 		case err != nil:
-			if ctx.Err() == nil { // else the time is up, and what was heard before says more
+			// After the deadline, the previous error is the more informative
+			// one.
+			if ctx.Err() == nil {
 				last = err.Error()
 			}
 		case resp.StatusCode == http.StatusOK:

@@ -13,7 +13,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// apply puts manifests into force and waits until the waypoint serves by them.
+// applyManifests loads files and waits until the waypoint has applied the
+// resulting configuration. If that fails, it restores the previous
+// configuration.
 func (s *environment) applyManifests(ctx context.Context, files []manifests.File) error {
 	mesh, err := manifests.Load(files)
 	if err != nil {
@@ -21,13 +23,15 @@ func (s *environment) applyManifests(ctx context.Context, files []manifests.File
 	}
 	old := s.mesh.Load()
 	if err := s.activateMesh(ctx, mesh); err != nil {
-		// Back to what was in force, so that the next change begins from something that works.
+		// Roll back, so that the next change starts from a working
+		// configuration.
 		return errors.Join(err, s.activateMesh(ctx, old))
 	}
 	return nil
 }
 
-// enforce gives the waypoint a mesh, and waits until it serves by it.
+// activateMesh publishes the configuration for mesh and waits until the
+// waypoint has applied it.
 func (s *environment) activateMesh(ctx context.Context, mesh *manifests.Mesh) error {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
@@ -37,10 +41,13 @@ func (s *environment) activateMesh(ctx context.Context, mesh *manifests.Mesh) er
 	return s.waitUntilActive(ctx)
 }
 
-// settle is how long the waypoint may need from having a resource to serving by it: compiling takes milliseconds here.
+// compileTimeout is the longest time to wait for the waypoint to activate
+// resources that it has received. Compiling the demo's configuration takes only
+// milliseconds.
 const compileTimeout = 300 * time.Millisecond
 
-// awaitInForce waits until the waypoint has what the control plane holds, and then for the program made of it.
+// waitUntilActive waits until the waypoint has received all of the control
+// plane's resources, and then until it has compiled them.
 func (s *environment) waitUntilActive(ctx context.Context) error {
 	for {
 		missing, err := s.pendingResource()
@@ -56,7 +63,8 @@ func (s *environment) waitUntilActive(ctx context.Context) error {
 		case <-time.After(2 * time.Millisecond):
 		}
 	}
-	// A program compiled before this moment may or may not hold the last resource; the next one does.
+	// The currently compiled configuration may not include the last resource
+	// yet. The next version, if there is one, does.
 	defer func() { s.activeMesh.Store(s.mesh.Load()) }()
 	version := s.server.CompiledConfig().Version
 	for end := time.Now().Add(compileTimeout); time.Now().Before(end) && s.server.CompiledConfig().Version == version; {
@@ -66,8 +74,9 @@ func (s *environment) waitUntilActive(ctx context.Context) error {
 	return nil
 }
 
-// warnAboutPlugins prints each invalid pluginConfig. Only the proxy can validate
-// it, and with FAIL_OPEN the demo would otherwise run silently without the filter.
+// warnAboutPlugins prints a warning for each WasmPlugin with an invalid
+// pluginConfig. Only the proxy can validate that field, and with FAIL_OPEN the
+// demo would otherwise run without the filter and without any message.
 func (s *environment) warnAboutPlugins() {
 	report := s.server.Report()
 	var texts []string
@@ -87,8 +96,9 @@ func (s *environment) warnAboutPlugins() {
 	}
 }
 
-// missing names a resource that the waypoint does not have as the control plane holds it; "" when there is none. The error says
-// that the waypoint has refused one since the resources were put.
+// pendingResource describes a resource whose current version the waypoint has
+// not yet accepted. It returns "" if the waypoint is up to date, and an error
+// if the waypoint has rejected a resource since the last update.
 func (s *environment) pendingResource() (string, error) {
 	for _, t := range []string{xdsclient.TypeCluster, xdsclient.TypeEndpoint, xdsclient.TypeListener} {
 		snap := s.server.XDS().Snapshot(t)
@@ -109,7 +119,7 @@ func (s *environment) pendingResource() (string, error) {
 			}
 			m, err := e.Accepted.Message()
 			if err != nil || !proto.Equal(m, want) {
-				return name, nil //nolint:nilerr // what cannot be read is not what the control plane holds
+				return name, nil //nolint:nilerr // an undecodable resource is not up to date
 			}
 		}
 	}

@@ -9,7 +9,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
 )
 
-// greet says what there is and where, with requests that the mesh answers.
+// printBanner writes the startup banner: the Services and policies, the demo's
+// addresses, and example requests.
 func (s *environment) printBanner(out io.Writer) {
 	m := s.mesh.Load()
 	from := "the built-in manifests (use -f to load your own)"
@@ -40,12 +41,14 @@ func (s *environment) printBanner(out io.Writer) {
 	fmt.Fprintf(out, "  log      %s\n\n", s.logFile)
 }
 
-// showExamples writes requests that pass, one that is refused if there is one, and how to ask as somebody else and for something else.
+// printExamples writes example curl commands for an allowed request, a denied
+// request, a request from another service account and a request to another
+// Service. It omits the examples that it cannot find.
 func (s *environment) printExamples(out io.Writer, m *manifests.Mesh, in string) {
 	service, port, err := findDestination(m, "")
 	defaultPod, clientErr := findClientPod(m, "")
 	if err != nil || clientErr != nil {
-		return // there is nothing to ask, or nobody to ask it
+		return // the mesh has no Service or no client
 	}
 	finder := &exampleFinder{mesh: m, service: service, port: port}
 	allowed := finder.find(defaultPod, true)
@@ -85,7 +88,8 @@ func (s *environment) printExamples(out io.Writer, m *manifests.Mesh, in string)
 	}
 }
 
-// clients are the pods, those first that serve nothing.
+// podsClientsFirst returns all pods of m, starting with those that back no
+// Service.
 func podsClientsFirst(m *manifests.Mesh) []*manifests.Pod {
 	serves := map[*manifests.Pod]bool{}
 	for _, s := range m.Services {

@@ -10,7 +10,8 @@ import (
 	collectorv1 "go.opentelemetry.io/proto/otlp/collector/trace/v1"
 )
 
-// spans is a tiny collector: it takes OTLP over gRPC and remembers how many spans came and the last trace.
+// A spanCollector is a minimal OTLP/gRPC trace collector. It records the number
+// of spans received and the name of the last one.
 type spanCollector struct {
 	collectorv1.UnimplementedTraceServiceServer
 	listener net.Listener
@@ -18,7 +19,7 @@ type spanCollector struct {
 
 	mu           sync.Mutex
 	count        int
-	lastSpanName string // name of the last span
+	lastSpanName string
 }
 
 func newSpanCollector() (*spanCollector, error) {
@@ -28,7 +29,7 @@ func newSpanCollector() (*spanCollector, error) {
 	}
 	s := &spanCollector{listener: l, grpc: grpc.NewServer()}
 	collectorv1.RegisterTraceServiceServer(s.grpc, s)
-	go func() { _ = s.grpc.Serve(l) }() // ends with close
+	go func() { _ = s.grpc.Serve(l) }() // returns when close is called
 	return s, nil
 }
 
@@ -36,7 +37,7 @@ func (s *spanCollector) addr() string { return s.listener.Addr().String() }
 
 func (s *spanCollector) close() { s.grpc.Stop() }
 
-// Export implements the collector.
+// Export implements the OTLP trace service by counting the spans in req.
 func (s *spanCollector) Export(
 	_ context.Context, req *collectorv1.ExportTraceServiceRequest,
 ) (*collectorv1.ExportTraceServiceResponse, error) {
@@ -53,7 +54,7 @@ func (s *spanCollector) Export(
 	return &collectorv1.ExportTraceServiceResponse{}, nil
 }
 
-// received returns how many spans came, and the name of the last.
+// received returns the number of spans received and the name of the last one.
 func (s *spanCollector) received() (int, string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

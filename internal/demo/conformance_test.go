@@ -13,7 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
 )
 
-// What a mesh is configured with.
+// conformanceManifests is the intended configuration, from which the test plans
+// are generated.
 const conformanceManifests = cartMeshYAML + cartPoliciesYAML
 
 const cartMeshYAML = `
@@ -89,7 +90,7 @@ spec:
   - to: [{operation: {paths: ["/internal/*"]}}] # without HTTP there is no path, and the rule is about every connection
 `
 
-// from is where the requests come from.
+// testSourceIP is the source address of the test requests.
 var testSourceIP = netip.MustParseAddr("10.244.9.9")
 
 func startConformanceDemo(t *testing.T) *environment {
@@ -139,8 +140,10 @@ func (s *environment) runConformance(t *testing.T, plan *conformance.Plan, perSe
 	return results
 }
 
-// Connections without HTTP. Where nobody at all is let through, as to Service closed, a client cannot tell a refusal from a Service without pods: the waypoint
-// can, on its admin port.
+// TestConformanceOnTCPPorts verifies the conformance check for non-HTTP
+// connections. If a port denies every client, as the Service "closed" does, a
+// client cannot distinguish a denial from a Service without pods, so the check
+// relies on the waypoint's admin port.
 func TestConformanceOnTCPPorts(t *testing.T) {
 	s := startConformanceDemo(t)
 	plan := conformancePlan(t,
@@ -156,7 +159,7 @@ func TestConformanceOnTCPPorts(t *testing.T) {
 			}); err != nil {
 				t.Fatal(err)
 			}
-			results := s.runConformance(t, plan, 50) // it tells of 100 in a second
+			results := s.runConformance(t, plan, 50) // /tap reports at most 100 per second
 			agree, differ := conformance.CountOutcome(results, conformance.Agrees),
 				conformance.CountOutcome(results, conformance.Differs)
 			if (differ == 0) != (fault.name == "none") || agree == 0 || agree+differ != len(results) {
@@ -166,7 +169,9 @@ func TestConformanceOnTCPPorts(t *testing.T) {
 	}
 }
 
-// A waypoint with a fault is found out, and one that does as it is told is not. e2e/verdicts has more faults, and Envoy.
+// TestConformanceFindsFaults verifies that the conformance check detects a
+// misconfigured waypoint and passes a correct one. e2e/conformancecmd covers
+// more faults and also runs against Envoy.
 func TestConformanceFindsFaults(t *testing.T) {
 	s := startConformanceDemo(t)
 	plan := conformancePlan(t, conformance.Options{Services: []string{"Service/default/cart"}})

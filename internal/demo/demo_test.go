@@ -27,7 +27,8 @@ func testOptions(out *bytes.Buffer) Options {
 	}
 }
 
-// A table that expects what the policies do not give fails, whichever column is wrong.
+// TestOnceReportsUnexpectedResponses verifies that a scenario fails if the
+// status, the body or the response code details differ from the expectation.
 func TestOnceReportsUnexpectedResponses(t *testing.T) {
 	wrong := []probe{deniedProbe("GET"), allowedProbe("POST"), versionProbe("v9"), deniedProbe("POST")}
 	wrong[3].wantDetails = "rbac_access_denied_matched_policy[another]"
@@ -82,7 +83,9 @@ spec:
   rules: [{from: [{source: {serviceAccounts: [good]}}]}]
 `
 
-// TCP goes the same way, on a declared port and on a sniffed one, through HBONE and to a pod outside of the mesh.
+// TestTCPPolicyEnforcement verifies that TCP traffic is proxied and authorized
+// on both a declared and a sniffed port, to a pod reached over HBONE and to a
+// pod outside the mesh.
 func TestTCPPolicyEnforcement(t *testing.T) {
 	for _, mode := range []string{"ambient", "none"} {
 		t.Run(mode, func(t *testing.T) {

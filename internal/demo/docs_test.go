@@ -14,7 +14,8 @@ import (
 
 const repoRoot = "../../"
 
-// docs is the text of all pages.
+// readAllDocs returns the concatenated contents of all pages in the
+// subdirectories of docs.
 func readAllDocs(t *testing.T) string {
 	t.Helper()
 	var all strings.Builder
@@ -23,7 +24,7 @@ func readAllDocs(t *testing.T) string {
 		t.Fatal("no pages", err)
 	}
 	for _, p := range pages {
-		b, err := os.ReadFile(p) //nolint:gosec // ours
+		b, err := os.ReadFile(p) // a file in this repository
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -32,7 +33,8 @@ func readAllDocs(t *testing.T) string {
 	return all.String()
 }
 
-// Every metric that a waypoint has of its own stands on a page.
+// TestExportedMetricsAreDocumented verifies that every waypoint_* metric that a
+// running waypoint exports appears in the documentation.
 func TestExportedMetricsAreDocumented(t *testing.T) {
 	s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"policy.yaml": `
 apiVersion: security.istio.io/v1
@@ -63,7 +65,9 @@ spec: {targetRefs: [{kind: Service, group: "", name: helloworld}], rules: [{to: 
 	}
 }
 
-// metrics.md has all of them, those too that show only when something is wrong.
+// TestMetricsPageIsComplete verifies that docs/reference/metrics.md lists every
+// metric defined in the source, including those that are exported only after a
+// failure.
 func TestMetricsPageIsComplete(t *testing.T) {
 	source, err := os.ReadFile(repoRoot + "waypoint/metrics.go")
 	if err != nil {
@@ -84,7 +88,8 @@ func TestMetricsPageIsComplete(t *testing.T) {
 	}
 }
 
-// So does every setting.
+// TestSettingsAreDocumented verifies that every GOWAYPOINT_* environment
+// variable appears in the documentation.
 func TestSettingsAreDocumented(t *testing.T) {
 	text, setting, found := readAllDocs(t), regexp.MustCompile(`gowaypointEnvPrefix \+ "(\w+)"`), 0
 	b, err := os.ReadFile(repoRoot + "waypoint/bootstrap/gowaypointenv.go")

@@ -32,40 +32,47 @@ import (
 //go:embed default/*.yaml once/*.yaml shop/*.yaml
 var embeddedManifests embed.FS
 
-// Options are those of the command.
+// Options configures [Run] and [Once].
 type Options struct {
-	// Paths are manifest files or directories. Their manifests are added to the
-	// embedded ones, unless they describe a whole mesh.
+	// Paths lists manifest files or directories. Their manifests are added to
+	// the embedded ones, unless they describe a complete mesh.
 	Paths []string
-	// Traffic replaces the embedded manifests with a small shop, and makes [Run]
-	// generate requests.
+	// Traffic replaces the embedded manifests with a small shop, and makes
+	// [Run] generate requests.
 	Traffic bool
-	// Backends are host:port by the name of a Service, <name> or <name>.<namespace>: programs of the user's in place of the demo's.
+	// Backends maps a Service, as <name> or <name>.<namespace>, to the
+	// host:port of a user's server that replaces the demo's backend.
 	Backends map[string]string
-	// Listen is the way in; default 127.0.0.1:8080, or any port when that is taken.
+	// Listen is the address for test requests. The default is 127.0.0.1:8080,
+	// or a free port if that one is in use.
 	Listen string
-	// AnyPort takes free ports for everything rather than the well-known ones.
+	// AnyPort makes all listeners use free ports instead of the well-known
+	// ones.
 	AnyPort bool
 	Out     io.Writer
-	// Log takes the waypoint's own log; nil: a file, which is named at start.
+	// Log receives the waypoint's process log. If nil, the log goes to a
+	// temporary file whose name is printed at startup.
 	Log *slog.Logger
-	// AccessLog is a file for the waypoint's access log, which is appended to; "" takes one that goes with the demo.
+	// AccessLog is the file that the waypoint appends its access log to. If
+	// empty, the demo uses a temporary file and removes it on exit.
 	AccessLog string
-	// Extensions are filters of the program's own.
+	// Extensions are the custom filters that are compiled into this binary.
 	Extensions []extend.Extension
-	// Version of this program, for the bootstrap.
+	// Version is the version of this binary, which is passed to the waypoint's
+	// bootstrap.
 	Version string
-	// Admin says what the admin pages show, as in `waypoint proxy`.
+	// Admin returns the data sources for the admin endpoints, as in "waypoint
+	// proxy".
 	Admin func(s *waypoint.Server, reports []bootstrap.SettingReport, level *slog.LevelVar, quit func()) admin.Sources
 }
 
-// stack is everything, running.
+// An environment holds all running components of the demo.
 type environment struct {
 	opts     Options
-	dir      string // temporary: the pod's file system
+	dir      string // temporary root of the pod's file system
 	log      *slog.Logger
 	logFile  string
-	logLevel slog.LevelVar // of the file; the admin page /logging changes it
+	logLevel slog.LevelVar // level of logFile, set through /logging
 
 	ca           *ca.CA
 	issuer       *jwtIssuer
@@ -80,15 +87,16 @@ type environment struct {
 	frontend     *frontend
 
 	mesh        atomic.Pointer[manifests.Mesh]
-	activeMesh  atomic.Pointer[manifests.Mesh] // what the waypoint decides by
+	activeMesh  atomic.Pointer[manifests.Mesh] // the mesh that the waypoint has applied
 	resources   controlplane.Resources
-	publishTime time.Time     // when the control plane got them
-	ready       chan struct{} // closed when the waypoint serves by the manifests
-	podIP       netip.Addr    // of the waypoint pod
-	closers     []func()      // in order of start
+	publishTime time.Time     // when resources were published
+	ready       chan struct{} // closed once the waypoint is configured
+	podIP       netip.Addr    // IP address of the waypoint pod
+	closers     []func()      // in start order
 }
 
-// start brings everything up and waits until the waypoint is ready. Close ends it.
+// startEnvironment starts all components of the demo and waits until the
+// waypoint is ready. The caller must call Close to stop them.
 func startEnvironment(ctx context.Context, o Options, files []manifests.File) (s *environment, err error) {
 	s = &environment{opts: o, podIP: manifests.WaypointIP, network: node.NewNetwork(), ready: make(chan struct{})}
 	defer func() {
@@ -100,13 +108,16 @@ func startEnvironment(ctx context.Context, o Options, files []manifests.File) (s
 	if err != nil {
 		return s, err
 	}
-	if s.frontend, err = newFrontend(s); err != nil { // before all that takes time: whoever asks early waits, and is answered
+	// Listen before the slow steps, so that early requests wait instead of
+	// failing.
+	if s.frontend, err = newFrontend(s); err != nil {
 		return s, err
 	}
 	if s.dir, err = os.MkdirTemp("", "waypoint-demo-"); err != nil {
 		return s, err
 	}
-	s.closers = append(s.closers, func() { _ = os.RemoveAll(s.dir) }) // a leftover in the temporary directory harms nobody
+	// A leftover temporary directory is harmless.
+	s.closers = append(s.closers, func() { _ = os.RemoveAll(s.dir) })
 	if err := s.openLog(); err != nil {
 		return s, err
 	}
@@ -132,7 +143,9 @@ func startEnvironment(ctx context.Context, o Options, files []manifests.File) (s
 	if err := s.startWaypoint(ctx, mesh.Waypoint); err != nil {
 		return s, err
 	}
-	s.closers = append(s.closers, s.client.Close) // first to go: then the drain has nothing to wait for
+	// Close the client before the waypoint, so that the drain has no
+	// connections to wait for.
+	s.closers = append(s.closers, s.client.Close)
 	if s.requestLog, err = newRequestLog(s.accessLogPath()); err != nil {
 		return s, err
 	}
@@ -144,7 +157,8 @@ func startEnvironment(ctx context.Context, o Options, files []manifests.File) (s
 	return s, nil
 }
 
-// Close ends everything: first the way in, and then the rest in the opposite order.
+// Close stops the listener for test requests, and then all other components in
+// reverse start order.
 func (s *environment) Close() {
 	if s.frontend != nil {
 		s.frontend.close()
@@ -159,7 +173,7 @@ func (s *environment) openLog() error {
 	if s.log = s.opts.Log; s.log != nil {
 		return nil
 	}
-	f, err := os.CreateTemp("", "waypoint-demo-*.log") // outlives the demo, for those who look afterwards
+	f, err := os.CreateTemp("", "waypoint-demo-*.log") // kept after exit for troubleshooting
 	if err != nil {
 		return err
 	}
@@ -169,10 +183,11 @@ func (s *environment) openLog() error {
 	return nil
 }
 
-// dropLog removes the log's file: all went well, and nobody will look for it.
+// removeLogFile deletes the waypoint's log file, which is not needed after a
+// successful run.
 func (s *environment) removeLogFile() {
 	if s.logFile != "" {
-		_ = os.Remove(s.logFile) // a leftover in the temporary directory harms nobody
+		_ = os.Remove(s.logFile) // a leftover temporary file is harmless
 	}
 }
 
@@ -198,7 +213,8 @@ func (s *environment) startControlPlane(ctx context.Context) error {
 	return nil
 }
 
-// put makes a mesh the one in force, as far as the demo's own parts go. The waypoint follows; see inForce.
+// publishMesh updates the control plane and the destination node for mesh. The
+// waypoint applies the change asynchronously; see waitUntilActive.
 func (s *environment) publishMesh(mesh *manifests.Mesh) error {
 	if old := s.mesh.Load(); old != nil && old.Waypoint != mesh.Waypoint {
 		return fmt.Errorf("the waypoint cannot be changed from %s/%s while the demo is running; restart the demo",
@@ -222,7 +238,8 @@ func (s *environment) publishMesh(mesh *manifests.Mesh) error {
 	return s.controlPlane.Set(resources)
 }
 
-// startWaypoint runs the proxy as its pod would: what it knows comes from the environment and from mounted files.
+// startWaypoint runs the proxy as it would run in its pod, configured by
+// environment variables and mounted files.
 func (s *environment) startWaypoint(ctx context.Context, w manifests.Waypoint) error {
 	account := manifests.Account(w)
 	for file, text := range map[string]string{
@@ -279,7 +296,8 @@ func (s *environment) startWaypoint(ctx context.Context, w manifests.Waypoint) e
 	if err != nil {
 		return err
 	}
-	// The proxy ends when the demo says so, after the nodes, and not with the interrupt that ends the demo.
+	// The proxy must stop in Close, after the client node, and not when the
+	// interrupt cancels ctx.
 	run, stop := context.WithCancel(context.WithoutCancel(ctx))
 	var wg sync.WaitGroup
 	s.closers = append(s.closers, func() { stop(); wg.Wait(); store.Close() })
@@ -291,7 +309,8 @@ func (s *environment) startWaypoint(ctx context.Context, w manifests.Waypoint) e
 	return s.startAdmin(run, &wg, b, stop)
 }
 
-// startAdmin opens the admin ports on loopback: the well-known ones where they are free.
+// startAdmin opens the admin ports on loopback, using the well-known ports
+// where they are free.
 func (s *environment) startAdmin(ctx context.Context, wg *sync.WaitGroup, b *bootstrap.Bootstrap, quit func()) error {
 	addr := func(port int) string { return s.pickPort(fmt.Sprintf("127.0.0.1:%d", port)) }
 	s.admin = admin.New(s.opts.Admin(s.server, b.Reports, &s.logLevel, quit), admin.Options{
@@ -310,7 +329,9 @@ func (s *environment) startAdmin(ctx context.Context, wg *sync.WaitGroup, b *boo
 	return nil
 }
 
-// listen opens the address that the user has named, or else the usual one, or any port of its host if that is taken.
+// listen listens on userAddr if it is set. Otherwise it listens on defaultAddr,
+// or on a free loopback port if defaultAddr is in use or Options.AnyPort is
+// set.
 func (s *environment) listen(userAddr, defaultAddr string) (net.Listener, error) {
 	if userAddr != "" {
 		return net.Listen("tcp", userAddr)
@@ -323,11 +344,12 @@ func (s *environment) listen(userAddr, defaultAddr string) (net.Listener, error)
 	return net.Listen("tcp", "127.0.0.1:0")
 }
 
-// pickPort returns the address if it is free, and any port of its host if it is not.
+// pickPort returns address if its port is free and Options.AnyPort is not set.
+// Otherwise it returns the same host with port 0.
 func (s *environment) pickPort(address string) string {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {
-		return address // whoever binds it will say what is wrong
+		return address // listening on it will report the error
 	}
 	if !s.opts.AnyPort {
 		if l, err := net.Listen("tcp", address); err == nil {
@@ -338,7 +360,9 @@ func (s *environment) pickPort(address string) string {
 	return net.JoinHostPort(host, "0")
 }
 
-// readyTimeout is ample: all is local, and the key and the certificate take a few milliseconds.
+// readyTimeout is the time limit for the waypoint to become ready or to apply a
+// change. It is generous: everything is local, and obtaining the key and
+// certificate takes a few milliseconds.
 const readyTimeout = 20 * time.Second
 
 func (s *environment) waitUntilReady(ctx context.Context) error {

@@ -13,15 +13,16 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
 )
 
-// example is a request for the greeting.
+// An exampleRequest is a request that the startup banner suggests to the user.
 type exampleRequest struct {
 	query.Query
 	client         *manifests.Pod
-	explicitClient bool   // it says as whom
-	service        string // "" is the service to which requests go that name none
+	explicitClient bool   // the command sets x-demo-as
+	service        string // empty for the default Service
 }
 
-// curl is the request for a shell.
+// curlCommand returns the curl command line that sends e to the demo's listener
+// at baseURL.
 func (e *exampleRequest) curlCommand(baseURL string) string {
 	words := []string{"curl"}
 	add := func(flag, value string) { words = append(words, flag, query.ShellQuote(value)) }
@@ -35,7 +36,9 @@ func (e *exampleRequest) curlCommand(baseURL string) string {
 		add("-H", "x-demo-to: "+e.service)
 	}
 	if e.Claims != nil {
-		claims, _ := json.Marshal(e.Claims) // they came out of policies, as texts and lists of them
+		// The claims are strings and string lists from policies, so encoding
+		// cannot fail.
+		claims, _ := json.Marshal(e.Claims)
 		add("-H", "x-demo-claims: "+string(claims))
 	}
 	for _, h := range e.Headers {
@@ -44,25 +47,28 @@ func (e *exampleRequest) curlCommand(baseURL string) string {
 	return strings.Join(append(words, query.ShellQuote(baseURL+e.Path)), " ")
 }
 
-// asking looks for requests to a service.
+// An exampleFinder searches for example requests to one port of a Service.
 type exampleFinder struct {
 	mesh    *manifests.Mesh
 	service *manifests.Service
 	port    uint16
 }
 
-// manyTries bounds the search: whoever starts the demo waits for it.
+// maxExampleCandidates limits the search for example requests, which delays the
+// demo's startup.
 const maxExampleCandidates = 2000
 
-// find returns a request of a pod that the policies allow, or one that they refuse; nil if none was found. What is plain comes first.
+// find returns a request from clientPod that the policies allow if allowed is
+// true, or deny if it is false. It tries simple requests first. It returns nil
+// if it finds none.
 func (a *exampleFinder) find(clientPod *manifests.Pod, allowed bool) *exampleRequest {
 	rules, err := istio.Compile(a.mesh.Policies, policyTarget(a.mesh, a.service))
 	if err != nil {
-		return nil // nothing is in force then, and that has been said
+		return nil // invalid policies are reported elsewhere
 	}
 	chain, err := rules.Chain()
 	if err != nil {
-		return nil //nolint:nilerr // as above
+		return nil //nolint:nilerr // also reported elsewhere
 	}
 	path := a.routedPath()
 	tries := []query.Query{{Method: http.MethodGet, Path: path}, {Method: http.MethodPost, Path: path}}
@@ -93,7 +99,9 @@ func (a *exampleFinder) find(clientPod *manifests.Pod, allowed bool) *exampleReq
 	return nil
 }
 
-// typeable tells whether somebody would type a request, and whether curl sends it as it is.
+// isCurlFriendly reports whether q is a request that a user would plausibly
+// type and that curl sends unchanged. A request with JWT claims qualifies only
+// if hasJWTRules is true.
 func isCurlFriendly(q *query.Query, hasJWTRules bool) bool {
 	plain := q.Path != "" && !strings.ContainsAny(q.Path, "%\\#") && !strings.Contains(q.Path, "//") &&
 		!strings.Contains(q.Path, "/.")
@@ -102,7 +110,8 @@ func isCurlFriendly(q *query.Query, hasJWTRules bool) bool {
 		q.Metadata == nil && q.ServerName == "" && (q.Claims == nil || hasJWTRules)
 }
 
-// path is one that leads somewhere: of a service with routes, one that they have.
+// routedPath returns a request path that one of the Service's routes matches.
+// It returns "/hello" if the Service has no suitable route.
 func (a *exampleFinder) routedPath() string {
 	for _, r := range a.mesh.Routes {
 		for _, p := range r.Parents {

@@ -11,8 +11,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
 )
 
-// explain says which policy let a request pass, or why none did. It asks package authz with the policies of the manifests and
-// the request as the client sent it; the verdict itself is the waypoint's.
+// explainDecision describes which policy allowed or denied the request x, or
+// why no ALLOW policy matched. It evaluates the request as the client sent it
+// against the manifests' policies, using package authz. The actual decision was
+// made by the waypoint.
 func explainDecision(x *requestRecord) string {
 	mesh := x.mesh
 	rules, err := istio.Compile(mesh.Policies, policyTarget(mesh, x.service))
@@ -48,7 +50,8 @@ func explainDecision(x *requestRecord) string {
 	return b.String()
 }
 
-// targetOf is what the waypoint decides for when a request is for a service.
+// policyTarget returns the target whose policies the waypoint evaluates for
+// requests to s.
 func policyTarget(m *manifests.Mesh, s *manifests.Service) istio.Target {
 	return istio.Target{
 		Gateway: istio.Object{Namespace: m.Waypoint.Namespace, Name: m.Waypoint.Name},
@@ -75,7 +78,8 @@ func writeExplanation(b *strings.Builder, x authz.Explanation) {
 	}
 }
 
-// policyName shortens ns[default]-policy[allow-get]-rule[0] to "allow-get rule 0".
+// shortRuleName shortens an RBAC rule name such as
+// ns[default]-policy[allow-get]-rule[0] to "allow-get rule 0".
 func shortRuleName(key string) string {
 	src, ok := authz.ParseSource(key)
 	if !ok {
@@ -84,7 +88,7 @@ func shortRuleName(key string) string {
 	return fmt.Sprintf("%s rule %d", src.Name, src.Rule)
 }
 
-// request is the exchange in authz's terms.
+// authzRequest converts x to a request that package authz can evaluate.
 func (x *requestRecord) authzRequest() (*authz.Request, error) {
 	q := query.Query{
 		Source: x.client.Account.Principal(), Method: x.method, Scheme: "http", Host: x.host, Path: x.uri,

@@ -10,7 +10,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/extend"
 )
 
-// A filter of the program's own is chosen by a WasmPlugin alone: the Service that it is for is made up.
+// TestWasmPluginEnablesExtension verifies that a WasmPlugin is enough to enable
+// a compiled-in filter. The demo generates the Service that the plugin targets.
 func TestWasmPluginEnablesExtension(t *testing.T) {
 	o := testOptions(&bytes.Buffer{})
 	o.Extensions = []extend.Extension{extend.Filter("tenant", func(c struct{ Header string }) extend.Hooks {
@@ -49,7 +50,8 @@ spec:
 	}
 }
 
-// The example of the rate limiting guide works as it is written.
+// TestRateLimitGuide verifies that the example in the rate limiting guide works
+// as written.
 func TestRateLimitGuide(t *testing.T) {
 	page, err := os.ReadFile(repoRoot + "docs/guides/rate-limiting.md")
 	if err != nil {
@@ -73,7 +75,7 @@ func TestRateLimitGuide(t *testing.T) {
 		_ = resp.Body.Close()
 		return resp.StatusCode, resp.Header.Get("Retry-After")
 	}
-	// The burst is 5. On a slow machine, the bucket refills meanwhile.
+	// The burst is 5, but on a slow machine the bucket refills during the loop.
 	allowed := 0
 	status, retryAfter := checkout("ann")
 	for ; status == http.StatusOK && allowed < 20; status, retryAfter = checkout("ann") {

@@ -11,8 +11,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
 )
 
-// readFiles reads the manifests in o.Paths and completes them with the embedded
-// ones. The notes are for the user.
+// readManifests reads the manifests in o.Paths and completes them with the
+// embedded ones. The notes are for the user.
 func readManifests(o Options) (files []manifests.File, notes []string, err error) {
 	paths, dir := o.Paths, "default"
 	if o.Traffic {
@@ -28,8 +28,8 @@ func readManifests(o Options) (files []manifests.File, notes []string, err error
 	}
 	files, generated := manifests.Complete(own, defaults)
 	if len(top) > 0 && len(top) < len(own) {
-		// A subdirectory may hold files that are not meant for the demo, such as
-		// older versions of the same objects.
+		// A subdirectory may hold files that are not meant for the demo, such
+		// as older versions of the same objects.
 		mesh, err := manifests.Load(files)
 		if err == nil && mesh.Redefined != "" {
 			err = fmt.Errorf("%s is defined more than once", mesh.Redefined)
@@ -49,8 +49,8 @@ func readManifests(o Options) (files []manifests.File, notes []string, err error
 	return files, notes, nil
 }
 
-// readPaths returns all manifests in paths, and those that are not in a
-// subdirectory. A file that several paths cover is read once.
+// readPaths returns all manifests in paths, and separately those that are not
+// in a subdirectory. A file that several paths cover is read once.
 func readPaths(paths []string) (all, top []manifests.File, err error) {
 	seen := map[string]bool{}
 	for _, root := range paths {
@@ -76,7 +76,8 @@ func readPaths(paths []string) (all, top []manifests.File, err error) {
 			}
 			seen[absolute] = true
 			if len(paths) > 1 {
-				f.Name = name // Files in different directories can have the same name.
+				// Files in different directories can have the same name.
+				f.Name = name
 			}
 			if all = append(all, f); inTop {
 				top = append(top, f)
@@ -102,7 +103,8 @@ func embeddedFiles(dir string) ([]manifests.File, error) {
 	return out, nil
 }
 
-// Init writes the embedded manifests into a folder, to begin with. It overwrites nothing.
+// Init writes the embedded default manifests to dir as a starting point for the
+// user. It returns an error instead of overwriting an existing file.
 func Init(dir string) error {
 	files, err := embeddedFiles("default")
 	if err != nil {

@@ -13,7 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
 )
 
-// ask sends a request through a demo that runs on manifests of a user's.
+// sendRequest sends an HTTP request to the demo's listener and returns the
+// response's status and body. It does not follow redirects.
 func sendRequest(
 	t *testing.T, s *environment, method, path string, header map[string]string,
 ) (status int, body string) {
@@ -65,7 +66,9 @@ func startWithManifests(t *testing.T, o Options, files map[string]string) (s *en
 	return s, notes
 }
 
-// A policy of one's own is enough: whom it names is made up.
+// TestPolicyGeneratesServiceAndClient verifies that a single policy is
+// sufficient input, because the demo generates the Service and the client that
+// it refers to.
 func TestPolicyGeneratesServiceAndClient(t *testing.T) {
 	s, notes := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"security/policy.yaml": `
 apiVersion: security.istio.io/v1
@@ -90,7 +93,9 @@ spec:
 	}
 }
 
-// Tokens are the demo's, whoever issues them in the mesh.
+// TestClaimsHeaderSignsJWT verifies that the waypoint accepts the tokens that
+// the demo signs, regardless of the issuer that the RequestAuthentication
+// names.
 func TestClaimsHeaderSignsJWT(t *testing.T) {
 	s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"policy.yaml": `
 apiVersion: security.istio.io/v1
@@ -142,7 +147,9 @@ spec: {selector: {app: helloworld}, ports: [{name: http, port: 80, targetPort: 8
 	}
 }
 
-// What a subfolder holds may have nothing to do with the demo.
+// TestConflictingSubdirectoryIsIgnored verifies that the demo ignores
+// subdirectories if their manifests cause an error, because they may be
+// unrelated to the demo.
 func TestConflictingSubdirectoryIsIgnored(t *testing.T) {
 	dir := t.TempDir()
 	if err := Init(dir); err != nil {
@@ -154,7 +161,7 @@ func TestConflictingSubdirectoryIsIgnored(t *testing.T) {
 	if err := os.Mkdir(filepath.Join(dir, "old"), 0o750); err != nil {
 		t.Fatal(err)
 	}
-	text, err := os.ReadFile(filepath.Join(dir, "mesh.yaml")) //nolint:gosec // ours
+	text, err := os.ReadFile(filepath.Join(dir, "mesh.yaml")) // written by Init above
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -168,7 +175,8 @@ func TestConflictingSubdirectoryIsIgnored(t *testing.T) {
 	}
 }
 
-// A VirtualService alone finds the demo's services, and its subsets their pods.
+// TestVirtualService verifies that a VirtualService can route to the built-in
+// Services, and that its subsets select the right pods.
 func TestVirtualService(t *testing.T) {
 	s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"routes.yaml": `
 apiVersion: networking.istio.io/v1
@@ -198,7 +206,7 @@ spec:
 		{"/said", "", 200, "said"},
 		{"/broken/x", "", 418, "fault filter abort"}, {"/old", "", 301, ""},
 	} {
-		for range 3 { // not by luck
+		for range 3 { // repeat to rule out lucky load balancing
 			if status, body := sendRequest(t, s, "GET", c.path,
 				map[string]string{"x-demo-to": "helloworld", "x-canary": c.canary}); status != c.status ||
 				!strings.Contains(body, c.want) {
@@ -208,7 +216,8 @@ spec:
 	}
 }
 
-// A port that speaks TLS is bytes to the waypoint, and policy by identity holds for it.
+// TestTLSPortIsProxiedAsTCP verifies that the waypoint treats a TLS port as
+// opaque TCP and enforces identity-based policies on it.
 func TestTLSPortIsProxiedAsTCP(t *testing.T) {
 	s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"service.yaml": `
 apiVersion: v1
@@ -227,13 +236,15 @@ spec:
 		!strings.Contains(body, "Hello version") {
 		t.Errorf("%d %s", status, body)
 	}
-	if status, body := sendRequest(t, s, "GET", "/hello", nil); status != 502 { // there is no connection, and so no answer
+	// A denied connection yields no response.
+	if status, body := sendRequest(t, s, "GET", "/hello", nil); status != 502 {
 		t.Errorf("%d %s", status, body)
 	}
 }
 
-// Repeated -f flags add up, even if two files have the same name, and a file
-// that is covered twice is read once.
+// TestMultipleManifestPaths verifies that repeated -f flags accumulate, even if
+// two files have the same name, and that a file covered by two paths is read
+// once.
 func TestMultipleManifestPaths(t *testing.T) {
 	dirs := []string{t.TempDir(), t.TempDir()}
 	for i, name := range []string{"first", "second"} {

@@ -20,18 +20,22 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/demo/node"
 )
 
-// Headers by which a request says who calls and what; they go no further.
+// These request headers select the client, the destination and the JWT claims
+// of a demo request. They are removed before the request is forwarded.
 const (
-	clientHeader  = "X-Demo-As" // a service account: name or namespace/name
-	serviceHeader = "X-Demo-To" // a service: name, name.namespace, with or without :port
-	// claimsHeader is for a token that the demo signs: its claims as JSON.
+	clientHeader  = "X-Demo-As" // service account: name or namespace/name
+	serviceHeader = "X-Demo-To" // name or name.namespace, with optional :port
+	// claimsHeader holds JSON claims, which the demo signs and sends as a
+	// bearer token.
 	claimsHeader = "X-Demo-Claims"
 )
 
-// defaultListen is the way in that the documentation shows.
+// defaultListenAddr is the default address for test requests, as shown in the
+// documentation.
 const defaultListenAddr = "127.0.0.1:8080"
 
-// entry is the way in: an HTTP server that sends what it gets through the waypoint, as a pod of the mesh would.
+// A frontend is the demo's HTTP listener for test requests. It forwards each
+// request through the waypoint as if a pod in the mesh had sent it.
 type frontend struct {
 	env      *environment
 	listener net.Listener
@@ -41,7 +45,7 @@ type frontend struct {
 	transports map[transportKey]*http.Transport
 }
 
-// line is the pod that calls, and what it speaks.
+// A transportKey identifies the transport for one client pod and HTTP version.
 type transportKey struct {
 	pod     netip.Addr
 	account manifests.Account
@@ -56,9 +60,9 @@ func newFrontend(s *environment) (*frontend, error) {
 	e := &frontend{env: s, listener: l, transports: map[transportKey]*http.Transport{}}
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
-	protocols.SetUnencryptedHTTP2(true) // gRPC clients speak nothing else
+	protocols.SetUnencryptedHTTP2(true) // gRPC clients require HTTP/2
 	e.server = &http.Server{Handler: e, ReadHeaderTimeout: time.Minute, Protocols: protocols}
-	go func() { _ = e.server.Serve(l) }() // ends with close
+	go func() { _ = e.server.Serve(l) }() // returns when close is called
 	return e, nil
 }
 
@@ -73,7 +77,8 @@ func (e *frontend) close() {
 	}
 }
 
-// ServeHTTP sends a request through the waypoint. One that comes while the demo starts waits until there is something to decide by.
+// ServeHTTP forwards r through the waypoint. A request that arrives during
+// startup waits until the waypoint is configured.
 func (e *frontend) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	select {
 	case <-e.env.ready:
@@ -138,7 +143,8 @@ func (e *frontend) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	e.env.requestLog.addRequest(x)
 }
 
-// transport is the network of a pod: each connection is a tunnel.
+// transportFor returns the transport for requests from clientPod. Each of its
+// connections is an HBONE tunnel through the waypoint.
 func (e *frontend) transportFor(clientPod *manifests.Pod, http2 bool) *http.Transport {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -151,11 +157,11 @@ func (e *frontend) transportFor(clientPod *manifests.Pod, http2 bool) *http.Tran
 		protocols.SetUnencryptedHTTP2(http2)
 		t = &http.Transport{
 			Protocols:          protocols,
-			DisableCompression: true, // what comes is what the pod sent
+			DisableCompression: true, // pass the pod's response on unchanged
 			IdleConnTimeout:    time.Minute,
 			TLSClientConfig: &tls.Config{
 				InsecureSkipVerify: true,
-			}, //nolint:gosec // the demo's own program, or the user's
+			}, // the backend is the demo's or the user's
 			DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
 				return s.client.Tunnel(ctx, clientPod, netip.AddrPortFrom(s.podIP, 15008), waypoint, address)
 			},
@@ -165,12 +171,13 @@ func (e *frontend) transportFor(clientPod *manifests.Pod, http2 bool) *http.Tran
 	return t
 }
 
-// defaultCaller is who calls when nobody says otherwise, if there is such a service account.
+// defaultClientAccount is the service account that sends requests that do not
+// name a client, provided that the account exists.
 const defaultClientAccount = "curl"
 
-// This returns the pod of the service account name, and creates a client if the
-// manifests have no such pod. If name is empty, it returns the pod of curl, or
-// else the first pod that is not behind a Service.
+// findClientPod returns the pod of the service account name, and creates a
+// client if the manifests have no such pod. If name is empty, it returns the
+// pod of curl, or else the first pod that is not behind a Service.
 func findClientPod(m *manifests.Mesh, name string) (*manifests.Pod, error) {
 	ns, account, ok := strings.Cut(name, "/")
 	if !ok {
@@ -210,7 +217,8 @@ func findClientPod(m *manifests.Mesh, name string) (*manifests.Pod, error) {
 	return manifests.NewClient(a), nil
 }
 
-// meshHost is a Host that may name a service: not the way in itself.
+// meshHost returns host if it could name a Service. It returns "" for localhost
+// and IP addresses, which refer to the demo's own listener.
 func meshHost(host string) string {
 	name := host
 	if h, _, err := net.SplitHostPort(host); err == nil {
@@ -222,9 +230,10 @@ func meshHost(host string) string {
 	return host
 }
 
-// destination finds a service that goes through the waypoint. When nothing is named, it is the one that the first policy is for, or else the first: of the
-// user's, if there are any.
-// Without a port it is the first of the service.
+// findDestination returns the Service and port that the string to names, among
+// the Services that use the waypoint. If to is empty, it uses the Service
+// chosen by defaultServiceName. If to has no port, it uses the Service's first
+// port.
 func findDestination(m *manifests.Mesh, to string) (*manifests.Service, uint16, error) {
 	name, port := to, uint16(0)
 	if to == "" {
@@ -257,7 +266,9 @@ func findDestination(m *manifests.Mesh, to string) (*manifests.Service, uint16, 
 	return s, port, nil
 }
 
-// first is the service that a request goes to which names none, as name.namespace.
+// defaultServiceName returns the Service, as name.namespace, for requests that
+// do not name one. It is the first Service that a policy targets, or else the
+// first Service. The user's Services take precedence over the built-in ones.
 func defaultServiceName(m *manifests.Mesh) string {
 	all := slices.DeleteFunc(slices.Clone(m.Services), func(s *manifests.Service) bool { return s.Demo })
 	if len(all) == 0 {
@@ -274,7 +285,7 @@ func defaultServiceName(m *manifests.Mesh) string {
 	return all[0].Name + "." + all[0].Namespace
 }
 
-// newID makes an x-request-id.
+// newRequestID returns a random UUID for the x-request-id header.
 func newRequestID() string {
 	var b [16]byte
 	_, _ = rand.Read(b[:]) // crypto/rand does not fail

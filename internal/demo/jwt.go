@@ -14,7 +14,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
 )
 
-// issuer makes tokens in the name of every issuer that a RequestAuthentication trusts: in the demo, all of them have its key.
+// A jwtIssuer signs JWTs on behalf of every issuer that a RequestAuthentication
+// trusts. The demo configures all of those issuers with the jwtIssuer's key.
 type jwtIssuer struct {
 	signer jose.Signer
 	jwks   string
@@ -35,7 +36,9 @@ func newJWTIssuer() (*jwtIssuer, error) {
 	return &jwtIssuer{signer, string(jwks)}, err
 }
 
-// token signs claims, which are JSON. What every token has, and the first issuer that the mesh trusts, are added.
+// signToken returns a signed JWT for the JSON claims in text, along with the
+// final claims. If they are missing, it adds the sub and exp claims, and the
+// issuer and audience of the mesh's first JWT rule.
 func (i *jwtIssuer) signToken(m *manifests.Mesh, text string) (string, map[string]any, error) {
 	claims := map[string]any{}
 	if err := json.Unmarshal([]byte(text), &claims); err != nil {
@@ -68,6 +71,7 @@ func (i *jwtIssuer) signToken(m *manifests.Mesh, text string) (string, map[strin
 		return "", nil, err
 	}
 	out, err := signed.CompactSerialize()
-	// As a policy sees them, numbers are JSON's.
+	// Decode the payload again so that numeric claims have the JSON types that
+	// policies see.
 	return out, claims, errors.Join(err, json.Unmarshal(payload, &claims))
 }

@@ -14,21 +14,23 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
 )
 
-// ErrUnexpected is returned by Once when an answer was not the expected one.
+// ErrUnexpected is returned by [Once] if any response differs from the expected
+// one.
 var ErrUnexpected = errors.New("some responses were not as expected")
 
-// result is what came of a probe.
+// A probeResult is the outcome of one probe.
 type probeResult struct {
 	stepTitle string
 	probe
 	status   int
 	body     string
-	details  string // as the waypoint logged it
-	mismatch string // "" when all is as expected
+	details  string // response code details from the access log
+	mismatch string // empty if the response is as expected
 }
 
-// Once starts the demo, makes the requests of the table, prints what came, and ends. Any answer but the expected one is
-// ErrUnexpected.
+// Once starts the demo, runs the built-in scenario, prints a table of the
+// results, and stops the demo. It returns [ErrUnexpected] if any response
+// differs from the expected one.
 func Once(ctx context.Context, o Options) error {
 	return runScenario(ctx, o, scenario)
 }
@@ -90,7 +92,8 @@ func runScenario(ctx context.Context, o Options, scenario []scenarioStep) error 
 	return nil
 }
 
-// files are the default manifests without the step's omissions and with its additions.
+// manifestFiles returns the manifests for the step: base without the step's
+// omitted file, plus its extra files.
 func (st *scenarioStep) manifestFiles(base []manifests.File) ([]manifests.File, error) {
 	var out []manifests.File
 	for _, f := range base {
@@ -116,16 +119,20 @@ func (st *scenarioStep) manifestFiles(base []manifests.File) ([]manifests.File, 
 	return out, nil
 }
 
-// probeTimeout bounds one request; all is local.
+// probeTimeout is the time limit for one probe. It is generous, because all
+// traffic is local.
 const probeTimeout = 10 * time.Second
 
-// probe makes a request at the way in, as curl would, until each of the instances that are wanted has answered.
+// sendProbe sends the probe's request to the demo's listener, as curl would,
+// and stores the response in r. If the probe expects a particular backend, it
+// repeats the request until that backend responds.
 func (s *environment) sendProbe(ctx context.Context, r *probeResult, id string) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	c := &http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 	defer c.CloseIdleConnections()
-	// Load balancing may take any endpoint: whoever wants an answer of one version asks until it is that one's turn.
+	// Load balancing may pick any endpoint, so a probe that expects a
+	// particular version repeats the request until that version responds.
 	for try := 0; ; try++ {
 		req, err := http.NewRequestWithContext(ctx, r.method, "http://"+s.frontend.addr()+r.path, strings.NewReader(""))
 		if err != nil {
@@ -158,9 +165,10 @@ func (s *environment) sendProbe(ctx context.Context, r *probeResult, id string) 
 	}
 }
 
-// collect waits for the access log's lines about the probes.
+// collectLogDetails waits for the access log entries of the probes and stores
+// their response code details in the results.
 func collectLogDetails(ctx context.Context, seen chan *requestRecord, byID map[string]*probeResult) {
-	timeout := time.After(3 * time.Second) // the log is written every second
+	timeout := time.After(3 * time.Second) // the log is flushed every second
 	missing := len(byID)
 	for missing > 0 {
 		select {
@@ -177,7 +185,8 @@ func collectLogDetails(ctx context.Context, seen chan *requestRecord, byID map[s
 	}
 }
 
-// check compares with what the table wants.
+// check compares r with the probe's expectations and describes any difference
+// in r.mismatch.
 func (r *probeResult) check() {
 	switch {
 	case r.mismatch != "":
@@ -218,7 +227,7 @@ func printTable(out io.Writer, results []*probeResult) {
 		fmt.Fprintf(w, "  %s\t%s\t%d %s\t%d %s\t%s\t%s\n", name, clientName, r.wantStatus, shortBody(want), r.status,
 			shortBody(r.body), r.details, outcome)
 	}
-	_ = w.Flush() // a table that cannot be printed is not the demo's failure
+	_ = w.Flush() // an output error does not fail the demo
 }
 
 func shortBody(s string) string {
@@ -227,7 +236,8 @@ func shortBody(s string) string {
 	return strings.TrimPrefix(s, "Hello version: ")
 }
 
-// awaitSpans waits for the collector to have got a trace.
+// waitForSpans waits until the demo's collector has received a span, and writes
+// the number of spans to out.
 func (s *environment) waitForSpans(out io.Writer) error {
 	for end := time.Now().Add(8 * time.Second); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
 		if n, name := s.collector.received(); n > 0 {

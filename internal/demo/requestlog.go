@@ -13,7 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
 )
 
-// exchange is one request, as the client saw it and as the waypoint logged it.
+// A requestRecord describes one request, both as the client saw it and as the
+// waypoint logged it.
 type requestRecord struct {
 	start     time.Time
 	client    *manifests.Pod
@@ -23,39 +24,43 @@ type requestRecord struct {
 	host      string
 	uri       string
 	header    map[string][]string
-	claims    map[string]any  // of a token that the demo has signed
-	mesh      *manifests.Mesh // by which it was decided
+	claims    map[string]any  // claims of the token that the demo signed
+	mesh      *manifests.Mesh // the configuration that was active
 	requestID string
 	status    int
-	instance  string // that answered; "" when none did
+	instance  string // the pod that responded, if any
 	latency   time.Duration
 	err       error
 	logEntry  accessLogEntry
 }
 
-// logged are the fields of the access log that lines show.
+// An accessLogEntry holds the fields of the waypoint's access log that the demo
+// prints.
 type accessLogEntry struct {
 	ID      string `json:"request_id"`
 	Details string `json:"details"`
 	Flags   string `json:"flags"`
 	Route   string `json:"route"`
-	Failure string `json:"failure"` // why it failed, if it did
+	Failure string `json:"failure"` // the reason, if the request failed
 	Hint    string `json:"look_at"`
 }
 
-// lines joins what the client saw with what the waypoint's access log says, by x-request-id, and hands complete exchanges on.
+// A requestLog matches the requests that the client saw with the waypoint's
+// access log entries by x-request-id, and delivers the combined records to its
+// watchers.
 type requestLog struct {
 	file *os.File
 	quit chan struct{}
 	done chan struct{}
 
 	mu              sync.Mutex
-	pendingRequests map[string]*requestRecord    // seen by the client, not yet in the log
-	pendingEntries  map[string]accessLogEntry    // the other way round
-	watchers        map[chan *requestRecord]bool // who wants complete exchanges
+	pendingRequests map[string]*requestRecord    // seen by the client, not yet logged
+	pendingEntries  map[string]accessLogEntry    // logged, not yet seen by the client
+	watchers        map[chan *requestRecord]bool // receivers of completed records
 }
 
-// logEvery is how often the log is looked into. The waypoint writes it once a second.
+// logPollInterval is how often the access log is checked for new entries. The
+// waypoint flushes it once a second.
 const logPollInterval = 50 * time.Millisecond
 
 func newRequestLog(path string) (*requestLog, error) {
@@ -80,7 +85,7 @@ func (l *requestLog) tailAccessLog() {
 	defer close(l.done)
 	var rest []byte
 	for {
-		b, err := io.ReadAll(l.file) // from where the last read ended
+		b, err := io.ReadAll(l.file) // continues where the last read ended
 		if err != nil {
 			return
 		}
@@ -104,7 +109,8 @@ func (l *requestLog) tailAccessLog() {
 	}
 }
 
-// sameID leaves out the digit of a request id in which the tracing decision is kept.
+// requestIDKey returns id without the digit in which the proxy stores the
+// tracing decision, so that the sent and the logged ID compare equal.
 func requestIDKey(id string) string {
 	if len(id) == 36 {
 		return id[:14] + id[15:]
@@ -122,13 +128,15 @@ func (l *requestLog) addLogEntry(e accessLogEntry) {
 		l.notifyWatchers(x)
 		return
 	}
-	if len(l.pendingEntries) > 1000 { // nobody asked for these
+	if len(l.pendingEntries) > 1000 { // drop entries that no request claimed
 		clear(l.pendingEntries)
 	}
 	l.pendingEntries[key] = e
 }
 
-// add takes what the client saw.
+// addRequest records a request as the client saw it. Watchers receive the
+// record once its access log entry has arrived, or immediately if the request
+// failed.
 func (l *requestLog) addRequest(x *requestRecord) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -150,12 +158,12 @@ func (l *requestLog) notifyWatchers(x *requestRecord) {
 	for w := range l.watchers {
 		select {
 		case w <- x:
-		default: // nobody reads: a line is not worth waiting for
+		default: // drop the record rather than block
 		}
 	}
 }
 
-// watch returns a channel of complete exchanges.
+// watch returns a channel that receives each completed record.
 func (l *requestLog) watch() chan *requestRecord {
 	c := make(chan *requestRecord, 1000)
 	l.mu.Lock()
@@ -164,7 +172,9 @@ func (l *requestLog) watch() chan *requestRecord {
 	return c
 }
 
-// text is the line for an exchange, with the reasons below it.
+// format returns the output line for x, followed by the indented explanation.
+// If the waypoint logged a failure, the failure's reason and hint replace the
+// explanation.
 func (x *requestRecord) format(explanation string) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s  %s  %s %s:%d%s  ", x.start.Format("15:04:05"), x.client.Account.Name, x.method,

@@ -5,7 +5,8 @@ import (
 	"fmt"
 )
 
-// Run starts the demo and serves until ctx ends: it prints a line for each request and takes changes of the manifests.
+// Run starts the demo and serves requests until ctx is canceled. It prints a
+// line for each request and reloads the manifests when they change.
 func Run(ctx context.Context, o Options) error {
 	files, notes, err := readManifests(o)
 	if err != nil {
@@ -25,7 +26,9 @@ func Run(ctx context.Context, o Options) error {
 		defer stop()
 	}
 	seen := s.requestLog.watch()
-	s.printBanner(o.Out) // only now: a script may act on it at once
+	// Print the banner last, because a script may start sending requests as
+	// soon as it appears.
+	s.printBanner(o.Out)
 	s.printNotes(notes)
 	if o.Traffic {
 		defer s.startTraffic(ctx)()
@@ -47,7 +50,8 @@ func Run(ctx context.Context, o Options) error {
 	}
 }
 
-// reload takes the manifests as they are now. What is wrong with them is printed, and the former ones stay in force.
+// reload reads and applies the manifests again. If they are invalid, it prints
+// the error and keeps the previous configuration.
 func (s *environment) reload(ctx context.Context) {
 	files, notes, err := readManifests(s.opts)
 	if err == nil {
@@ -64,7 +68,8 @@ func (s *environment) reload(ctx context.Context) {
 		len(m.Policies), len(m.Routes))
 }
 
-// This prints notes, followed by the warnings about the current manifests.
+// printNotes prints notes, followed by the warnings about the current
+// manifests.
 func (s *environment) printNotes(notes []string) {
 	for _, n := range notes {
 		fmt.Fprintln(s.opts.Out, "note:", n)

@@ -1,6 +1,8 @@
 package demo
 
-// step is a set of manifests, the default ones without one file and with others, and what is asked while it is in force.
+// A scenarioStep is a set of manifests and the probes to send while they are
+// active. The manifests are the default ones, without omittedFile and with
+// extraFiles.
 type scenarioStep struct {
 	title       string
 	omittedFile string
@@ -8,16 +10,19 @@ type scenarioStep struct {
 	probes      []probe
 }
 
-// probe is a request and the answer that it has to get. The expectations follow from the manifests by the documentation of
-// AuthorizationPolicy and HTTPRoute; nothing of them is computed from what the waypoint answers.
+// A probe is a request and its expected response. The expectations are derived
+// from the manifests and the documentation of AuthorizationPolicy and
+// HTTPRoute, not from the waypoint's behavior.
 type probe struct {
 	method, path string
-	client       string // "" : curl
+	client       string // service account; empty means curl
 	header       map[string]string
 
-	wantStatus   int
-	wantBody     string
-	loadBalanced bool // wantBody is one of the answers that load balancing gives
+	wantStatus int
+	wantBody   string
+	// loadBalanced is true if wantBody is only one of several responses that
+	// load balancing can produce.
+	loadBalanced bool
 	wantDetails  string
 }
 

@@ -14,7 +14,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
 )
 
-// Whoever asks while the demo starts waits for the answer, and does no harm.
+// TestRequestDuringStartupWaits verifies that a request that arrives while the
+// demo starts waits for its response and does not disturb later requests.
 func TestRequestDuringStartupWaits(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -42,7 +43,7 @@ func TestRequestDuringStartupWaits(t *testing.T) {
 					responded <- err
 					return
 				}
-				if time.Now().After(end) { // until then nobody listens
+				if time.Now().After(end) { // until then, retry until the demo listens
 					responded <- err
 					return
 				}
@@ -64,10 +65,13 @@ func TestRequestDuringStartupWaits(t *testing.T) {
 	}
 }
 
-// fromPages are the manifests that a page has its readers save.
+// savedManifestPattern matches a manifest that a documentation page instructs
+// the reader to save, and captures its file name and contents.
 var savedManifestPattern = regexp.MustCompile("(?s)Save (?:this|it) as `([^`]+)`:\n\n```yaml\n(.*?)```")
 
-// Manifests are taken as they are for a cluster, and the greeting shows requests that they answer as it says.
+// TestBannerExamplesForClusterManifests verifies that the demo accepts
+// manifests written for a real cluster, and that the example requests in its
+// banner get the advertised responses.
 func TestBannerExamplesForClusterManifests(t *testing.T) {
 	page, err := os.ReadFile(repoRoot + "docs/getting-started/kubernetes.md")
 	if err != nil {
@@ -84,7 +88,7 @@ func TestBannerExamplesForClusterManifests(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		files map[string]string
-		want  []string // lines of the greeting
+		want  []string // patterns that the banner must match
 	}{
 		"the demo's own": {
 			nil, []string{
@@ -151,7 +155,8 @@ spec:
 	}
 }
 
-// typed reads what follows curl on a line.
+// parseCurlArgs parses the arguments of a curl command that sends a request to
+// address.
 func parseCurlArgs(line, address string) (method, path string, header map[string]string) {
 	method, header = http.MethodGet, map[string]string{}
 	words := regexp.MustCompile(`'[^']*'|\S+`).FindAllString(line, -1)
@@ -172,7 +177,8 @@ func parseCurlArgs(line, address string) (method, path string, header map[string
 	return method, path, header
 }
 
-// Of the user's Services, and not the demo's, is the one that is asked when none is named.
+// TestDefaultDestinationPrefersUserService verifies that a request that names
+// no Service goes to one of the user's Services instead of a built-in one.
 func TestDefaultDestinationPrefersUserService(t *testing.T) {
 	files, _ := manifests.Complete([]manifests.File{
 		{

@@ -14,10 +14,12 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
 )
 
-// quiet is how long no file may have changed before the manifests are read: editors write in several steps.
+// reloadDebounce is how long the files must remain unchanged before the
+// manifests are reloaded, because editors write a file in several steps.
 const reloadDebounce = 100 * time.Millisecond
 
-// watch tells changed when a manifest has changed: a file, or those of a folder with its subfolders.
+// watchManifests signals on changed whenever a manifest under root changes. The
+// root is a file, or a directory that is watched recursively.
 func watchManifests(root string, changed chan<- struct{}) (stop func(), err error) {
 	w, err := fsnotify.NewWatcher()
 	if err != nil {
@@ -36,9 +38,12 @@ func watchManifests(root string, changed chan<- struct{}) (stop func(), err erro
 					return
 				}
 				if e.Has(fsnotify.Create) {
-					_ = addWatches(w, e.Name) // if it is a folder; one that has gone again needs no watching
+					// Watch a new directory. An error means that it was removed
+					// again and needs no watch.
+					_ = addWatches(w, e.Name)
 				}
-				// A mounted ConfigMap changes by a symbolic link that is no manifest by its name.
+				// A mounted ConfigMap is updated by replacing a symbolic link
+				// whose name is not that of a manifest.
 				if manifests.IsManifest(e.Name) || e.Has(fsnotify.Create|fsnotify.Rename) {
 					timer = time.After(reloadDebounce)
 				}
@@ -46,7 +51,7 @@ func watchManifests(root string, changed chan<- struct{}) (stop func(), err erro
 				if !ok {
 					return
 				}
-				timer = time.After(reloadDebounce) // events may be lost: look
+				timer = time.After(reloadDebounce) // events may have been lost, so reload
 			case <-timer:
 				timer = nil
 				select {
@@ -59,7 +64,9 @@ func watchManifests(root string, changed chan<- struct{}) (stop func(), err erro
 	return func() { _ = w.Close() }, nil
 }
 
-// follow watches a folder with its subfolders. Of a file it watches the folder: editors put another one in its place.
+// addWatches adds the directory root and its non-hidden subdirectories to w. If
+// root is a file, it watches the parent directory instead, because editors
+// replace files.
 func addWatches(w *fsnotify.Watcher, root string) error {
 	if info, err := os.Stat(root); err != nil || !info.IsDir() {
 		return errors.Join(err, w.Add(filepath.Dir(root)))

@@ -1,4 +1,5 @@
-// Package ztunnel is the client's end of HBONE, for commands that send through a waypoint: `waypoint demo` and `waypoint conformance`.
+// Package hboneclient implements the client side of HBONE for the commands that
+// send traffic through a waypoint: "waypoint demo" and "waypoint conformance".
 package hboneclient
 
 import (
@@ -12,24 +13,32 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 )
 
-// Connect makes an HBONE connection of a TCP connection to a waypoint, with the certificate of the client whose tunnels it will carry. The waypoint has to prove an
-// identity, such as spiffe://cluster.local/ns/shop/sa/waypoint, or ns/shop/sa/waypoint in any trust domain; "" is whoever has a certificate of these roots.
+// Connect establishes an HBONE connection over raw, a TCP connection to a
+// waypoint. It authenticates with client, the certificate of the workload whose
+// tunnels the connection will carry.
+//
+// The waypoint's certificate must chain to roots and have the given identity.
+// The identity is a full SPIFFE ID such as
+// spiffe://cluster.local/ns/shop/sa/waypoint, or a path such as
+// ns/shop/sa/waypoint, which matches in any trust domain. An empty identity
+// accepts any.
 func Connect(
 	ctx context.Context, raw net.Conn, client tls.Certificate, roots *x509.CertPool, identity string,
 ) (*h2.Conn, error) {
 	t := tls.Client(raw, &tls.Config{
 		Certificates: []tls.Certificate{client}, NextProtos: []string{"h2"}, MinVersion: tls.VersionTLS13,
-		// A peer of a mesh is known by its SPIFFE identity and has no host name.
+		// A mesh peer has a SPIFFE identity instead of a host name, so
+		// VerifyConnection replaces the default verification.
 		InsecureSkipVerify: true, VerifyConnection: func(s tls.ConnectionState) error {
 			return verifyWaypointCert(&s, roots, identity)
-		}, //nolint:gosec // see above
+		}, // see above
 	})
 	if err := t.HandshakeContext(ctx); err != nil {
-		_ = raw.Close() // the handshake's error is the one to tell
+		_ = raw.Close() // report the handshake error instead
 		return nil, err
 	}
 	conn := h2.NewClient(t, h2.Options{})
-	go func() { _ = conn.Serve() }() // its end shows at the next Open
+	go func() { _ = conn.Serve() }() // a failure shows up in the next Open
 	return conn, nil
 }
 

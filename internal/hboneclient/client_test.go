@@ -8,7 +8,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/demo/ca"
 )
 
-// Only the waypoint that was meant is spoken to.
+// TestVerifyWaypointCert verifies that only a certificate with the expected
+// identity and root is accepted.
 func TestVerifyWaypointCert(t *testing.T) {
 	mesh, err := ca.New()
 	if err != nil {

@@ -19,41 +19,50 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/format"
 )
 
-// defaultFormat is Envoy's, for a file logger without a format. istiod always sends one.
+// defaultFormat is Envoy's default format, used for a file logger that
+// specifies none. istiod always specifies a format.
 const defaultFormat = "[%START_TIME%] \"%REQ(:METHOD)% %REQ(X-ENVOY-ORIGINAL-PATH?:PATH)% %PROTOCOL%\" " +
 	"%RESPONSE_CODE% %RESPONSE_FLAGS% %BYTES_RECEIVED% %BYTES_SENT% %DURATION% " +
 	"%RESP(X-ENVOY-UPSTREAM-SERVICE-TIME)% \"%REQ(X-FORWARDED-FOR)%\" \"%REQ(USER-AGENT)%\" " +
 	"\"%REQ(X-REQUEST-ID)%\" \"%REQ(:AUTHORITY)%\" \"%UPSTREAM_HOST%\"\n"
 
-// Logs is the compiled list of loggers of one place. It is immutable and may be used by any number of goroutines; nil logs
-// nothing.
+// Logs is the compiled list of access loggers of one HTTP connection manager,
+// TCP proxy or listener. It is immutable and safe for concurrent use. A nil
+// *Logs logs nothing.
 type Logs struct {
 	loggers []filteredSink
 	wanted  telemetry.Details
 }
 
 type filteredSink struct {
-	filter filter // nil: everything
+	filter filter // nil matches every record
 	sink   sink
 }
 
-// sink takes records. It keeps nothing of them and does not block.
+// A sink writes records to one destination. Its log method must not block or
+// retain the record.
 type sink interface {
 	log(r *telemetry.Record)
 }
 
-// Outputs is where a process logs to.
+// Outputs holds the access log destinations that are shared by the whole
+// process.
 type Outputs struct {
 	Files *Files
-	// Services is nil where there are none: a logger to one is then an error.
+	// Services holds the connections to log services. If it is nil, [Compile]
+	// disables and reports each logger that requires a service.
 	Services *Services
-	// Reasons puts the reason of a denial at the end of each line of a file.
+	// Reasons, if true, appends the reason for a policy denial to each line
+	// that is written to a file.
 	Reasons bool
 }
 
-// Compile translates a list of access_log entries. unhonoured names what has no effect, each beginning with its place in the list. Where
-// Envoy refuses the listener, for a malformed filter or a file that cannot be opened, that logger logs nothing: a line that is missing, and
-// reported, is better than no traffic.
+// Compile compiles a list of access_log entries. unsupported describes each
+// setting that has no effect, prefixed with the position of its logger in list.
+//
+// A logger with a malformed filter or a file that cannot be opened is disabled
+// and reported in unsupported. Envoy rejects the whole listener in that case,
+// but a reported gap in the log is better than an outage.
 func Compile(list []*accesslogv3.AccessLog, out Outputs, o format.Options) (logs *Logs, unsupported []string) {
 	logs = &Logs{}
 	o.Partial, o.Want = true, func(d telemetry.Details) { logs.wanted |= d }
@@ -84,7 +93,8 @@ func Compile(list []*accesslogv3.AccessLog, out Outputs, o format.Options) (logs
 	return logs, unsupported
 }
 
-// compileSink reads the logger itself; nil for a type that is not supported.
+// compileSink compiles the typed_config of l into a sink. It returns a nil sink
+// and a nil error if the logger type is not supported.
 func compileSink(l *accesslogv3.AccessLog, out Outputs, o format.Options, report func(string, ...any)) (sink, error) {
 	config := l.GetTypedConfig()
 	isType := func(m proto.Message) bool { return config.MessageIs(m) }
@@ -131,7 +141,7 @@ func unmarshalAndCompile(config *anypb.Any, m proto.Message, compile func() (sin
 	return compile()
 }
 
-// lines writes to a file.
+// A lineSink formats each record as one line and writes it to a file.
 type lineSink struct {
 	lineFormat format.Line
 	file       *File
@@ -155,24 +165,26 @@ func (l *lineSink) log(r *telemetry.Record) {
 	b := lineBufferPool.Get().(*[]byte)
 	*b = l.lineFormat.Append((*b)[:0], r)
 	l.file.write(*b)
-	if cap(*b) <= 64<<10 { // do not keep the odd giant
+	if cap(*b) <= 64<<10 { // do not pool unusually large buffers
 		lineBufferPool.Put(b)
 	}
 }
 
-// fileFormat reads log_format or one of its three predecessors. The oldest JSON form (json_format) prints numbers as numbers
-// like the others; Envoy turns all its values into text.
+// compileFileFormat compiles the log_format of a file logger, or one of the
+// three deprecated fields that preceded it. The oldest JSON form, json_format,
+// prints numbers as JSON numbers like the other forms, whereas Envoy converts
+// all of its values to strings.
 func compileFileFormat(c *filev3.FileAccessLog, o format.Options) (format.Line, error) {
 	var json *structpb.Struct
 	switch c.GetAccessLogFormat().(type) {
 	case *filev3.FileAccessLog_Format:
 		return compileLogFormat(&corev3.SubstitutionFormatString{
 			Format: &corev3.SubstitutionFormatString_TextFormat{TextFormat: c.GetFormat()},
-		}, o) //nolint:staticcheck // deprecated, still legal
+		}, o) //nolint:staticcheck // deprecated but still valid
 	case *filev3.FileAccessLog_JsonFormat:
-		json = c.GetJsonFormat() //nolint:staticcheck // deprecated, still legal
+		json = c.GetJsonFormat() //nolint:staticcheck // deprecated but still valid
 	case *filev3.FileAccessLog_TypedJsonFormat:
-		json = c.GetTypedJsonFormat() //nolint:staticcheck // deprecated, still legal
+		json = c.GetTypedJsonFormat() //nolint:staticcheck // deprecated but still valid
 	default:
 		return compileLogFormat(c.GetLogFormat(), o)
 	}
@@ -195,7 +207,7 @@ func compileLogFormat(f *corev3.SubstitutionFormatString, o format.Options) (for
 
 var lineBufferPool = sync.Pool{New: func() any { b := make([]byte, 0, 1024); return &b }}
 
-// Log writes the record to each logger whose filter lets it pass. It does not block.
+// Log writes r to each logger whose filter matches it. It does not block.
 func (l *Logs) Log(r *telemetry.Record) {
 	if l == nil {
 		return
@@ -209,7 +221,7 @@ func (l *Logs) Log(r *telemetry.Record) {
 	}
 }
 
-// Wanted is what the loggers ask for that is not in every record.
+// Wanted returns the optional record data that the loggers' formats require.
 func (l *Logs) Wanted() telemetry.Details {
 	if l == nil {
 		return 0
@@ -217,5 +229,6 @@ func (l *Logs) Wanted() telemetry.Details {
 	return l.wanted
 }
 
-// Empty tells whether nothing can be logged, so that a caller may spare itself the work of filling a record.
+// Empty reports whether l has no loggers, in which case the caller can skip
+// filling in a record.
 func (l *Logs) Empty() bool { return l == nil || len(l.loggers) == 0 }

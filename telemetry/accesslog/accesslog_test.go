@@ -50,7 +50,9 @@ func (s *syncBuffer) Write(p []byte) (int, error) {
 }
 func (s *syncBuffer) String() string { s.mu.Lock(); defer s.mu.Unlock(); return s.b.String() }
 
-// logged compiles one logger to stdout with the given filter and tells which of the paths of the records were written.
+// loggedPaths compiles a stdout logger with the given filter and logs the
+// records. It returns the space-separated paths of the records that were
+// written, and the unsupported settings that Compile reported.
 func loggedPaths(t *testing.T, filter string, records ...telemetry.Record) (paths string, unsupported []string) {
 	t.Helper()
 	out := &syncBuffer{}
@@ -77,7 +79,7 @@ type headerMap map[string]string
 
 func (h headerMap) Get(name string) (string, bool) { v, ok := h[name]; return v, ok }
 
-// Each filter, against the same five records.
+// TestFiltersSelectRecords runs each filter type against the same five records.
 func TestFiltersSelectRecords(t *testing.T) {
 	records := []telemetry.Record{
 		{
@@ -179,7 +181,9 @@ func TestFiltersSelectRecords(t *testing.T) {
 	}
 }
 
-// What cannot be honoured is reported, by place and field, and traffic goes on.
+// TestCompileReportsUnsupportedConfig verifies that invalid or unsupported
+// configuration is reported with its position and field, and does not make
+// Compile fail.
 func TestCompileReportsUnsupportedConfig(t *testing.T) {
 	files := NewFiles(FileOptions{Stdout: io.Discard})
 	defer files.Close()
@@ -216,10 +220,9 @@ func TestCompileReportsUnsupportedConfig(t *testing.T) {
 	if logs.Empty() || !(*Logs)(nil).Empty() {
 		t.Error("Empty is wrong")
 	}
-	(*Logs)(nil).Log(&telemetry.Record{}) // does nothing
+	(*Logs)(nil).Log(&telemetry.Record{}) // must not panic
 }
 
-// JSON and the stream loggers.
 func TestJSONFormatAndStreamLoggers(t *testing.T) {
 	out, errs := &syncBuffer{}, &syncBuffer{}
 	files := NewFiles(FileOptions{Stdout: out, Stderr: errs})
@@ -242,7 +245,9 @@ func TestJSONFormatAndStreamLoggers(t *testing.T) {
 	}
 }
 
-// Two configurations share a file; it survives a rotation; lines appear within the flush interval.
+// TestSharedFileSurvivesRotation verifies that two configurations share one
+// file, that logging continues after the file is rotated, and that lines are
+// flushed without a call to Close.
 func TestSharedFileSurvivesRotation(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "access.log")
 	files := NewFiles(FileOptions{FlushInterval: 10 * time.Millisecond})
@@ -258,7 +263,9 @@ func TestSharedFileSurvivesRotation(t *testing.T) {
 	if err := errors.Join(os.Rename(path, path+".1"), os.Mkdir(gone, 0o700)); err != nil {
 		t.Fatal(err)
 	}
-	for i := range 8 { // one that cannot be opened keeps none of the others from it, whichever comes first
+	// A file that cannot be reopened must not prevent the others from being
+	// reopened, regardless of the order.
+	for i := range 8 {
 		if _, err := files.Open(filepath.Join(gone, strconv.Itoa(i))); err != nil {
 			t.Fatal(err)
 		}
@@ -289,7 +296,8 @@ func waitFor(t *testing.T, ok func() bool) {
 	}
 }
 
-// A reader that has stalled costs lines, counted, and no time: the pipe is full and Log still returns.
+// TestStalledReaderDoesNotBlock verifies that Log returns promptly when the
+// output pipe is full, and that the dropped lines are counted.
 func TestStalledReaderDoesNotBlock(t *testing.T) {
 	r, w, err := os.Pipe()
 	if err != nil {
@@ -329,7 +337,7 @@ func TestLogDoesNotAllocate(t *testing.T) {
 		Outputs{Files: files}, format.Options{})
 	rec := telemetry.Record{ResponseCode: 200, Path: "/x"}
 	for range 1000 {
-		logs.Log(&rec) // the buffer grows to its size
+		logs.Log(&rec) // grow the buffer to its final size
 	}
 	if n := testing.AllocsPerRun(100, func() { logs.Log(&rec) }); n > 0 {
 		t.Errorf("Log allocates %v times", n)

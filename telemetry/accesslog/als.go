@@ -24,10 +24,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/httpservice"
 )
 
-// alsSink logs to an access log service (envoy.service.accesslog.v3).
+// An alsSink sends entries to a gRPC access log service
+// (envoy.service.accesslog.v3).
 type alsSink struct {
 	queue  *entryQueue
-	config *grpcv3.HttpGrpcAccessLogConfig // of TCP: only its common_config
+	config *grpcv3.HttpGrpcAccessLogConfig // for TCP, only common_config is set
 	tags   []customtag.Tag
 	isTCP  bool
 }
@@ -44,7 +45,8 @@ func (a *alsSink) log(r *telemetry.Record) {
 	a.queue.Put(e)
 }
 
-// tag adds the tags of common_config.
+// addCustomTags evaluates the custom_tags of common_config for r and adds them
+// to p.
 func (a *alsSink) addCustomTags(p *datav3.AccessLogCommon, r *telemetry.Record) {
 	for i := range a.tags {
 		if v, ok := a.tags[i].Value(r); ok {
@@ -56,7 +58,8 @@ func (a *alsSink) addCustomTags(p *datav3.AccessLogCommon, r *telemetry.Record) 
 	}
 }
 
-// als compiles an http_grpc or a tcp_grpc logger.
+// compileALSSink compiles an http_grpc logger, or a tcp_grpc logger if tcp is
+// true.
 func (s *Services) compileALSSink(
 	config *grpcv3.HttpGrpcAccessLogConfig, tcp bool, o format.Options, report func(string, ...any),
 ) (sink, error) {
@@ -73,7 +76,9 @@ func (s *Services) compileALSSink(
 	if err != nil {
 		return nil, fmt.Errorf("common_config.grpc_service: %w", err)
 	}
-	// Loggers with the same configuration share a stream, but HTTP and TCP do not: a service may refuse both on one.
+	// Loggers with the same configuration share a stream. HTTP and TCP loggers
+	// never do, because a service may reject a stream that carries both kinds
+	// of entries.
 	var stream proto.Message = &grpcv3.HttpGrpcAccessLogConfig{CommonConfig: common}
 	if tcp {
 		stream = &grpcv3.TcpGrpcAccessLogConfig{CommonConfig: common}
@@ -89,18 +94,20 @@ func (s *Services) compileALSSink(
 	return &alsSink{queue: queue, config: config, tags: tags, isTCP: tcp}, nil
 }
 
-// alsOutput is one stream to an access log service. The service acknowledges nothing: what it had not read when it died is lost, and counts as
-// sent, as in Envoy.
+// An alsStream manages the gRPC stream to one access log service. The protocol
+// has no acknowledgments, so entries that the service had not read when it died
+// are lost but counted as sent, as in Envoy.
 type alsStream struct {
 	remote  *httpservice.Remote
 	node    *corev3.Node
 	logName string
-	isTCP   bool // what kind of entries the stream carries
+	isTCP   bool // carries TCP instead of HTTP entries
 
-	conn      *httpservice.GRPC
-	stream    alsv3.AccessLogService_StreamAccessLogsClient
-	cancel    context.CancelFunc
-	endStatus <-chan *status.Status // has the reason when the service has ended the stream
+	conn   *httpservice.GRPC
+	stream alsv3.AccessLogService_StreamAccessLogsClient
+	cancel context.CancelFunc
+	// endStatus receives the gRPC status when the service closes the stream.
+	endStatus <-chan *status.Status
 }
 
 func (o *alsStream) send(ctx context.Context, batch []proto.Message) error {
@@ -127,14 +134,16 @@ func (o *alsStream) send(ctx context.Context, batch []proto.Message) error {
 		}
 		m.LogEntries = &alsv3.StreamAccessLogsMessage_HttpLogs{HttpLogs: list}
 	}
-	stop := context.AfterFunc(ctx, o.cancel) // a service that does not read blocks Send
+	stop := context.AfterFunc(ctx, o.cancel) // Send blocks if the service stops reading
 	err := o.stream.Send(m)
 	if !stop() {
 		o.abort()
 		o.conn.Renew()
 		return &delivery.Later{Err: ctx.Err()}
 	}
-	if err != nil { // it was not sent: the stream had ended, and its reader is about to say why
+	// The batch was not sent because the stream had ended. The receiving
+	// goroutine is about to deliver the status.
+	if err != nil {
 		select {
 		case st := <-o.endStatus:
 			err = rejectionError(st)
@@ -152,8 +161,10 @@ func (o *alsStream) send(ctx context.Context, batch []proto.Message) error {
 
 var errStreamClosed = errors.New("log service closed the stream")
 
-// refused forgets a stream that the service has ended since the last batch: Send would only learn it one batch later. A service that does not
-// want the entries ends each stream at once, and its reason is the error.
+// checkEnded discards the stream if the service has closed it since the last
+// batch, which Send would detect only one batch later. A service that rejects
+// the entries closes each stream immediately, and checkEnded then returns the
+// service's status as an error.
 func (o *alsStream) checkEnded() error {
 	if o.stream == nil {
 		return nil
@@ -167,7 +178,9 @@ func (o *alsStream) checkEnded() error {
 	}
 }
 
-// refusal is the error of a service that does not want the entries. One that ends a stream for another reason restarts, or has enough of it.
+// rejectionError returns st as an error if it means that the log service
+// rejects the entries. It returns nil for any other status, such as that of a
+// service that is restarting or no longer wants to keep the stream open.
 func rejectionError(st *status.Status) error {
 	switch st.Code() {
 	case codes.Unimplemented, codes.Unauthenticated, codes.PermissionDenied, codes.InvalidArgument, codes.NotFound:
@@ -187,10 +200,10 @@ func (o *alsStream) open(ctx context.Context) error {
 	if !stop() {
 		cancel()
 		conn.Renew()
-		if err == nil { // it came just then
+		if err == nil { // the stream opened just as ctx ended
 			err = ctx.Err()
 		}
-		return err // which says why there is no connection
+		return err // explains why the connection failed
 	}
 	if err != nil {
 		cancel()
@@ -199,7 +212,8 @@ func (o *alsStream) open(ctx context.Context) error {
 	o.conn, o.stream, o.cancel = conn, stream, cancel
 	ended := make(chan *status.Status, 1)
 	o.endStatus = ended
-	go func() { // the service answers nothing until it ends the stream
+	// The service sends no response until it closes the stream.
+	go func() {
 		ended <- status.Convert(stream.RecvMsg(&alsv3.StreamAccessLogsResponse{}))
 		cancel()
 	}()
@@ -211,12 +225,15 @@ func (o *alsStream) abort() {
 	o.stream = nil
 }
 
-// farewell is how long a service may take to read the rest of a stream that ends.
+// closeStreamTimeout is how long the proxy waits for an access log service to
+// read the remaining entries when it closes the stream.
 const closeStreamTimeout = time.Second
 
 func (o *alsStream) close() {
 	if o.stream != nil {
-		_ = o.stream.CloseSend() // what was sent is on its way; the service ends the stream when it has read it
+		// Entries already sent are still in flight. The service closes the
+		// stream after it has read them.
+		_ = o.stream.CloseSend()
 		select {
 		case <-o.endStatus:
 		case <-time.After(closeStreamTimeout):
@@ -226,7 +243,8 @@ func (o *alsStream) close() {
 	o.remote.Close()
 }
 
-// methodOf is the request method as an enumerator; METHOD_UNSPECIFIED for one that has none.
+// requestMethodProto returns Envoy's enum value for an HTTP method, or
+// METHOD_UNSPECIFIED if the enum has no such method.
 func requestMethodProto(method string) corev3.RequestMethod {
 	return corev3.RequestMethod(corev3.RequestMethod_value[strings.ToUpper(method)])
 }

@@ -21,7 +21,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/format"
 )
 
-// httpEntry is a request as Envoy sends it to an access log service.
+// newHTTPEntry converts the record of an HTTP request to the entry that Envoy
+// would send to an access log service.
 func newHTTPEntry(r *telemetry.Record, c *grpcv3.HttpGrpcAccessLogConfig) *datav3.HTTPAccessLogEntry {
 	header := func(name string) string { v, _ := r.RequestHeader(name); return v }
 	e := &datav3.HTTPAccessLogEntry{
@@ -59,7 +60,8 @@ func newHTTPEntry(r *telemetry.Record, c *grpcv3.HttpGrpcAccessLogConfig) *datav
 	return e
 }
 
-// tcpEntry is a session as Envoy sends it.
+// newTCPEntry converts the record of a TCP session to the entry that Envoy
+// would send to an access log service.
 func newTCPEntry(r *telemetry.Record, c *grpcv3.CommonGrpcAccessLogConfig) *datav3.TCPAccessLogEntry {
 	return &datav3.TCPAccessLogEntry{
 		CommonProperties:     commonProperties(r, c),
@@ -113,7 +115,9 @@ func accessLogType(r *telemetry.Record) datav3.AccessLogType {
 	return datav3.AccessLogType_DownstreamEnd
 }
 
-// utf8 makes s what protobuf takes as a string, and a copy: s may be a part of a request's head, all of which would be kept with it.
+// cloneValidUTF8 returns a copy of s with invalid UTF-8 replaced, as protobuf
+// string fields require. It always copies, because s may be a substring of the
+// request's header block and would keep the whole block in memory.
 func cloneValidUTF8(s string) string { return strings.Clone(strings.ToValidUTF8(s, "\uFFFD")) }
 
 func selectHeaders(names []string, get func(string) (string, bool)) map[string]string {
@@ -134,7 +138,7 @@ func durationProto(m telemetry.Millis) *durationpb.Duration {
 	if !ok {
 		return nil
 	}
-	return durationpb.New(max(d, time.Nanosecond)) // one of 0 is not the same as none
+	return durationpb.New(max(d, time.Nanosecond)) // distinguishes zero from absent
 }
 
 func addressProto(a netip.AddrPort) *corev3.Address {
@@ -153,7 +157,8 @@ func upstreamAddress(r *telemetry.Record) *corev3.Address {
 	return addressProto(r.UpstreamAddress)
 }
 
-// internalAddress is envoy://listener/endpoint-id.
+// internalAddress converts a string of the form envoy://listener/endpoint-id to
+// an Envoy internal address.
 func internalAddress(text string) *corev3.Address {
 	listener, id, _ := strings.Cut(strings.TrimPrefix(text, "envoy://"), "/")
 	return &corev3.Address{
@@ -209,7 +214,8 @@ func metadataProto(r *telemetry.Record) *corev3.Metadata {
 		if m.FilterMetadata == nil {
 			m.FilterMetadata = map[string]*structpb.Struct{}
 		}
-		m.FilterMetadata[name] = proto.Clone(s).(*structpb.Struct) // it is used again for the next request
+		// s is reused for the next request.
+		m.FilterMetadata[name] = proto.Clone(s).(*structpb.Struct)
 	}
 	if m.FilterMetadata == nil {
 		return nil
@@ -217,8 +223,9 @@ func metadataProto(r *telemetry.Record) *corev3.Metadata {
 	return m
 }
 
-// stateObjects are filter state objects in their protobuf form: a peer as a struct, text as a string. What has none is left out, as
-// in Envoy.
+// filterStateObjects returns the protobuf form of the filter state objects with
+// the given keys. A peer becomes a Struct and a string becomes a StringValue.
+// Objects without a protobuf form are omitted, as in Envoy.
 func filterStateObjects(r *telemetry.Record, keys []string) map[string]*anypb.Any {
 	out := map[string]*anypb.Any{}
 	for _, key := range keys {
@@ -233,7 +240,8 @@ func filterStateObjects(r *telemetry.Record, keys []string) map[string]*anypb.An
 	return out
 }
 
-// stateObject is nil if there is none.
+// filterStateObject returns the protobuf form of the filter state object with
+// the given key, or nil if the object is absent or has no protobuf form.
 func filterStateObject(r *telemetry.Record, key string) proto.Message {
 	if p, isPeer := r.StatePeer(key); isPeer {
 		if p == nil {

@@ -9,8 +9,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/format"
 )
 
-// withReason puts why a request was denied at the end of its line, whatever the format: one more field, in quotes, of a line of text
-// ("-" where nothing was denied), or the member authz_reason of one of JSON, for denials alone.
+// lineWithDenialReason wraps a log format and appends the reason for a policy
+// denial to each line. A text line gets one more quoted field, which is "-" if
+// the request was not denied. A JSON line gets the key authz_reason, but only
+// if the request was denied.
 type lineWithDenialReason struct{ line format.Line }
 
 func (w lineWithDenialReason) Append(dst []byte, r *telemetry.Record) []byte {

@@ -12,24 +12,29 @@ import (
 	"time"
 )
 
-// FileOptions configure [NewFiles]. The zero value is usable.
+// FileOptions configures [NewFiles]. The zero value selects the defaults.
 type FileOptions struct {
-	// Buffer bounds the bytes that wait for one file. Default 4 MiB: some seconds of a busy proxy at 400 bytes a line,
-	// and little beside its memory.
+	// Buffer is the maximum number of bytes buffered for one file. The default
+	// is 4 MiB, which holds several seconds of a busy proxy's log at 400 bytes
+	// per line and is small compared with the proxy's memory.
 	Buffer int
-	// FlushInterval is how long a line may wait. Default 1 s: people follow logs with their eyes.
+	// FlushInterval is the maximum time that a line stays in the buffer. The
+	// default is 1 second, because operators follow logs live.
 	FlushInterval time.Duration
-	// Stdout and Stderr stand for /dev/stdout and /dev/stderr. Default: those of the process, which are used as they are
-	// rather than opened anew, since opening /dev/stdout fails when it is a socket.
+	// Stdout and Stderr receive the lines for /dev/stdout and /dev/stderr. They
+	// default to os.Stdout and os.Stderr. The paths are not opened, because
+	// opening /dev/stdout fails if it is a socket.
 	Stdout, Stderr io.Writer
 }
 
-// closeWait is how long Close waits for whoever reads the files, in all. A log agent that reads at all takes a full buffer in far less,
-// and the kubelet does not wait for ever.
+// closeTimeout is the total time that [Files.Close] waits for the buffers to be
+// written. A working log agent reads a full buffer much faster, and the
+// kubelet's grace period is limited.
 const closeTimeout = 2 * time.Second
 
-// Files is the set of log files of a process, one per path, whatever number of configurations write to it. A file stays
-// open until Close: configurations come and go, and their lines with them.
+// Files is the set of log files of a process. It holds one [File] per path,
+// however many configurations write to that path. A file stays open until
+// [Files.Close], even if no configuration uses it any longer.
 type Files struct {
 	opts        FileOptions
 	onLost      func(path string, lines uint64) // see OnLost
@@ -40,7 +45,7 @@ type Files struct {
 	writeErrors atomic.Uint64
 }
 
-// NewFiles returns an empty set.
+// NewFiles returns an empty set of log files.
 func NewFiles(o FileOptions) *Files {
 	if o.Buffer <= 0 {
 		o.Buffer = 4 << 20
@@ -57,22 +62,33 @@ func NewFiles(o FileOptions) *Files {
 	return &Files{opts: o, byPath: map[string]*File{}}
 }
 
-// OnLost has tell called when a file takes lines again after some were lost, because nobody read it, or not fast enough: with the file's
-// path, and how many. It must not wait. Call it before Open. Without it nobody is told; Dropped counts them all the same.
+// OnLost registers fn to be called when a file accepts writes again after lines
+// were dropped because its reader was absent or too slow. fn receives the
+// file's path and the number of dropped lines, and must not block.
+//
+// OnLost must be called before [Files.Open]. Without a callback, drops are not
+// reported, but [Files.Dropped] still counts them.
 func (f *Files) OnLost(fn func(path string, lines uint64)) { f.onLost = fn }
 
-// Dropped counts the lines that were lost because a file's buffer was full.
+// Dropped returns the number of lines that were dropped because a file's buffer
+// was full or the file was closed.
 func (f *Files) Dropped() uint64 { return f.dropped.Load() }
 
-// WriteErrors counts the writes that failed.
+// WriteErrors returns the number of failed writes to log files.
 func (f *Files) WriteErrors() uint64 { return f.writeErrors.Load() }
 
-// openWait is how long Open waits for a disk to say whether there is such a file. A network disk that is gone, or a named pipe that nobody reads, says
-// nothing for as long as that lasts.
+// openTimeout is how long [Files.Open] waits for a file to open. Opening blocks
+// indefinitely on an unreachable network disk or on a named pipe without a
+// reader.
 const openTimeout = time.Second
 
-// Open returns the file of that path, opened for appending at the first call. Who has a file already never waits for a disk on which
-// another one is opened. Where the disk does not answer, lines wait in the file's buffer until it does.
+// Open returns the file with the given path, and opens it for appending on the
+// first call. A call for a file that is already open never waits for another
+// file to be opened.
+//
+// If opening takes longer than one second, Open returns the file anyway, and
+// lines are buffered until the file is open. Open returns an error if the file
+// cannot be opened or f is closed.
 func (f *Files) Open(path string) (*File, error) {
 	if file, err := f.lookup(path); file != nil || err != nil {
 		return file, err
@@ -92,7 +108,7 @@ func (f *Files) Open(path string) (*File, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if first := f.byPath[path]; first != nil || f.closed {
-		go file.closeOSFile() // which waits for the disk, if it does not answer
+		go file.closeOSFile() // may block on an unresponsive disk
 		if first != nil {
 			return first, nil
 		}
@@ -114,11 +130,14 @@ func (f *Files) lookup(path string) (*File, error) {
 
 func closedError(path string) error { return fmt.Errorf("%s: log files are closed", path) }
 
-// Stdout returns a writer to /dev/stdout for whoever has whole lines to write, one in each Write. It never waits: a line that
-// there is no room for is dropped and counted. The file is opened at the first line.
+// Stdout returns a buffered writer for /dev/stdout. Each Write must contain
+// exactly one complete line. Writes never block; a line that does not fit in
+// the buffer is dropped and counted. The file is opened on the first write.
 func (f *Files) Stdout() io.Writer { return stdoutWriter{f, false} }
 
-// Log returns a writer like Stdout for the process's own log, which people read while something happens: each line is written at once.
+// Log is like [Files.Stdout], but the returned writer triggers a flush after
+// each line. It is meant for the process's own log, which operators read during
+// an incident.
 func (f *Files) Log() io.Writer { return stdoutWriter{f, true} }
 
 type stdoutWriter struct {
@@ -138,22 +157,25 @@ func (s stdoutWriter) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// Reopen opens every file anew, after logrotate has moved it away (admin POST /reopen_logs). One that cannot be opened stays as it is.
+// Reopen reopens every file by its path, for use after logrotate has moved the
+// files (admin endpoint POST /reopen_logs). A file that cannot be reopened
+// keeps its old descriptor, and its error is included in the result.
 func (f *Files) Reopen() error {
 	f.mu.Lock()
 	files := slices.Collect(maps.Values(f.byPath))
 	f.mu.Unlock()
 	var failed []error
 	for _, file := range files {
-		if !file.isStdStream() { // nobody moves those
+		if !file.isStdStream() { // stdout and stderr are never rotated
 			failed = append(failed, file.reopen())
 		}
 	}
 	return errors.Join(failed...)
 }
 
-// Close writes what is buffered and closes the files. It waits for two seconds at most: what nobody reads until then is lost. Lines
-// that come later are dropped and counted.
+// Close flushes and closes all files. It waits at most two seconds, and lines
+// that have not been written by then are lost. Lines that are logged after
+// Close are dropped and counted.
 func (f *Files) Close() {
 	f.mu.Lock()
 	f.closed = true
@@ -173,29 +195,32 @@ func (f *Files) Close() {
 	}
 }
 
-// File is one log file.
+// A File is one buffered log file, obtained from [Files.Open].
 type File struct {
 	owner *Files
 	path  string
 
 	mu        sync.Mutex
-	buf       []byte // what waits
-	lostLines uint64 // lines for which there was no room, since that was last told
+	buf       []byte // lines waiting to be written
+	lostLines uint64 // lines dropped since the last report
 	closed    bool
 
-	outMu  sync.Mutex // held while writing; never together with mu
+	outMu  sync.Mutex // held while writing; never held with mu
 	out    io.Writer
-	osFile *os.File // to be closed; nil for stdout and stderr
+	osFile *os.File // nil for stdout and stderr
 
 	wake       chan struct{}
 	quit, done chan struct{}
 }
 
-// writeAt is how many bytes are written without waiting for the interval. To wake the reader of a pipe costs as much as copying 32 KiB.
-// Larger pieces gain little, and drive the requests' memory out of the processor's cache.
+// flushThreshold is the number of buffered bytes above which a file is flushed
+// without waiting for the flush interval. Waking the reader of a pipe costs as
+// much as copying 32 KiB. Larger chunks gain little and evict request data from
+// the CPU cache.
 const flushThreshold = 64 << 10
 
-// write takes a line over. It copies and returns.
+// write copies line into the file's buffer without blocking. It drops and
+// counts the line if the buffer is full or the file is closed.
 func (f *File) write(line []byte) {
 	f.mu.Lock()
 	if f.closed || len(f.buf)+len(line) > f.owner.opts.Buffer {
@@ -215,11 +240,13 @@ func (f *File) write(line []byte) {
 func (f *File) requestFlush() {
 	select {
 	case f.wake <- struct{}{}:
-	default: // it is awake
+	default: // a flush is already requested
 	}
 }
 
-// run is the file's own goroutine: the only one that waits for the disk.
+// flushLoop flushes the file's buffer periodically and on request until the
+// file is closed. It runs in the file's own goroutine, the only one that blocks
+// on writes to the disk.
 func (f *File) flushLoop() {
 	defer close(f.done)
 	tick := time.NewTicker(f.owner.opts.FlushInterval)
@@ -246,11 +273,15 @@ func (f *File) closeOSFile() {
 	f.outMu.Lock()
 	defer f.outMu.Unlock()
 	if f.osFile != nil {
-		_ = f.osFile.Close() // all is written; there is nobody to tell
+		// Everything has been written, and there is no caller to return an
+		// error to.
+		_ = f.osFile.Close()
 	}
 }
 
-// tellLost says what was lost before the last flush, now that there is room again.
+// reportLost passes the number of lines dropped since the last report to the
+// [Files.OnLost] callback. It is called after a flush, when the buffer has
+// space again.
 func (f *File) reportLost() {
 	f.mu.Lock()
 	lost := f.lostLines
@@ -261,10 +292,12 @@ func (f *File) reportLost() {
 	}
 }
 
-// isStandard tells whether the file is standard output or error, which are used as they are.
+// isStdStream reports whether f is standard output or standard error. Those
+// streams are used directly instead of being opened by path.
 func (f *File) isStdStream() bool { return f.path == "/dev/stdout" || f.path == "/dev/stderr" }
 
-// flush swaps the buffers and writes the full one. It returns a buffer to be used next time.
+// flush replaces the file's buffer with spare and writes the old buffer's
+// contents. It returns the buffer to pass as spare in the next call.
 func (f *File) flush(spare []byte) []byte {
 	f.mu.Lock()
 	full := f.buf
@@ -272,21 +305,26 @@ func (f *File) flush(spare []byte) []byte {
 	f.mu.Unlock()
 	if len(full) > 0 {
 		if !f.writeOut(full) {
-			f.owner.writeErrors.Add(1) // a full disk: the lines are lost, the proxy goes on
+			// The disk may be full. The lines are lost, but the proxy keeps
+			// running.
+			f.owner.writeErrors.Add(1)
 		}
 	}
 	if cap(full) > 1<<20 {
-		return nil // after a burst, give the memory back
+		return nil // release the memory after a burst
 	}
 	return full
 }
 
-// writeOut waits for the disk, also while the file is being opened.
+// writeOut writes lines to the underlying file and reports whether it
+// succeeded. It blocks during the write, and also while the file is still being
+// opened.
 func (f *File) writeOut(lines []byte) bool {
 	f.outMu.Lock()
 	defer f.outMu.Unlock()
 	if f.out == nil {
-		return false // it could not be opened, which was known too late to say so
+		// Opening the file failed after Open had already returned.
+		return false
 	}
 	_, err := f.out.Write(lines)
 	return err == nil
@@ -310,7 +348,7 @@ func (f *File) reopen() error {
 		return err
 	}
 	if f.osFile != nil {
-		_ = f.osFile.Close() // the old one has been moved away
+		_ = f.osFile.Close() // the old file has been rotated away
 	}
 	f.osFile, f.out = file, file
 	return nil

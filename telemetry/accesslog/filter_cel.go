@@ -5,8 +5,10 @@ import (
 	celv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/filters/cel/v3"
 )
 
-// extensionFilter translates a filter by CEL expression, which istiod makes of Telemetry accessLogging.filter.expression. It is
-// known by the type of its configuration. A record for which the expression fails is not logged, as in Envoy.
+// compileExtensionFilter compiles a CEL filter, which istiod generates from
+// accessLogging.filter.expression in a Telemetry resource. The filter is
+// recognized by the type of its configuration. As in Envoy, a record is not
+// logged if the expression fails to evaluate.
 func compileExtensionFilter(f *accesslogv3.ExtensionFilter, o filterOptions) (filter, error) {
 	c := &celv3.ExpressionFilter{}
 	if !f.GetTypedConfig().MessageIs(c) {
@@ -19,7 +21,8 @@ func compileExtensionFilter(f *accesslogv3.ExtensionFilter, o filterOptions) (fi
 	}
 	program, err := o.celEnv.Compile(c.GetExpression())
 	if err != nil {
-		// Envoy refuses the listener. A line too many is better than no traffic.
+		// Envoy would reject the listener. Logging too much is better than an
+		// outage.
 		o.report("filter.extension_filter.expression: %v; all requests are logged", err)
 		return matchAll, nil
 	}

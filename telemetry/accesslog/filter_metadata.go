@@ -10,8 +10,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// metadataFilter matches a value of the request's dynamic metadata. Where there is none the filter passes, unless match_if_key_not_found
-// is false. The matcher's invert has no effect, as in Envoy.
+// compileMetadataFilter returns a filter that matches a value in the request's
+// dynamic metadata. If the value is absent, the filter matches unless
+// match_if_key_not_found is false. The matcher's invert field has no effect, as
+// in Envoy.
 func compileMetadataFilter(f *accesslogv3.MetadataFilter) (filter, error) {
 	matchIfAbsent := f.GetMatchIfKeyNotFound() == nil || f.GetMatchIfKeyNotFound().GetValue()
 	m := f.GetMatcher()
@@ -35,7 +37,7 @@ func compileMetadataFilter(f *accesslogv3.MetadataFilter) (filter, error) {
 	}, nil
 }
 
-// valueMatcher is envoy.type.matcher.v3.ValueMatcher.
+// compileValueMatcher compiles an envoy.type.matcher.v3.ValueMatcher.
 func compileValueMatcher(m *matcherv3.ValueMatcher) (func(*structpb.Value) bool, error) {
 	switch m.GetMatchPattern().(type) {
 	case *matcherv3.ValueMatcher_NullMatch_:
@@ -77,7 +79,7 @@ func compileValueMatcher(m *matcherv3.ValueMatcher) (func(*structpb.Value) bool,
 			return anyMatches(list, func(match func(*structpb.Value) bool) bool { return match(v) })
 		}, nil
 	}
-	return func(*structpb.Value) bool { return false }, nil // no matcher matches nothing
+	return func(*structpb.Value) bool { return false }, nil // an empty matcher matches nothing
 }
 
 func anyMatches[T any](list []T, f func(T) bool) bool {

@@ -10,8 +10,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// All headers of a request are parts of one string. What waits for a log service keeps what it shows of them, and not the rest: 4 MiB of
-// entries would hold half a gigabyte of a hostile client's heads.
+// TestQueuedEntriesDoNotRetainHeaderBlock verifies that a queued log entry
+// copies the header values that it needs. All headers of a request are
+// substrings of one string, so 4 MiB of entries could otherwise retain half a
+// gigabyte of a hostile client's headers.
 func TestQueuedEntriesDoNotRetainHeaderBlock(t *testing.T) {
 	for name, logger := range map[string]string{
 		"als": httpALSLoggerJSON, "tcp": tcpALSLoggerJSON, "otel": strings.Replace(otelLoggerJSON, `"body":`,
@@ -19,7 +21,7 @@ func TestQueuedEntriesDoNotRetainHeaderBlock(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := listenLoopback(t)
-			defer func() { _ = l.Close() }() // it accepts nothing
+			defer func() { _ = l.Close() }() // the listener never accepts
 			s := newTestServices(t, l.Addr().String(), ServiceOptions{Timeout: time.Hour})
 			logs := mustCompileLoggers(t, s, logger)
 			collected := make(chan struct{})
@@ -55,7 +57,8 @@ func TestQueuedEntriesDoNotRetainHeaderBlock(t *testing.T) {
 	}
 }
 
-// stateOf is a filter state with one text under all keys.
+// constantFilterState is a filter state that returns the same string for every
+// key.
 type constantFilterState string
 
 func (s constantFilterState) Plain(string) (string, bool)         { return string(s), true }

@@ -23,13 +23,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/otlp"
 )
 
-// otlpSink logs to an OpenTelemetry collector.
+// An otlpSink sends log records to an OpenTelemetry collector.
 type otlpSink struct {
 	queue           *entryQueue
-	body            otlpValueFunc // nil: there is none
+	body            otlpValueFunc // nil if no body is configured
 	attributes      []otlpAttribute
-	tags            []customtag.Tag // become attributes, too
-	filterStateKeys []string        // and so do these objects of the filter state
+	tags            []customtag.Tag // sent as additional attributes
+	filterStateKeys []string        // sent as additional attributes
 }
 
 type otlpAttribute struct {
@@ -37,7 +37,8 @@ type otlpAttribute struct {
 	value otlpValueFunc
 }
 
-// value computes an attribute's value.
+// An otlpValueFunc computes the body or an attribute value of an OTLP log
+// record.
 type otlpValueFunc func(*telemetry.Record) *commonpb.AnyValue
 
 func (o *otlpSink) log(r *telemetry.Record) {
@@ -65,8 +66,10 @@ func (o *otlpSink) log(r *telemetry.Record) {
 	o.queue.Put(rec)
 }
 
-// idBytes is an id of so many bytes, from hex; nil if there is none. A trace of Zipkin's may have 64 bits: zeros go before them, for a
-// collector refuses all that comes with an id of another length.
+// decodeID decodes a hexadecimal trace or span ID to exactly size bytes. It
+// returns nil if id is empty, invalid or too long. A shorter ID, such as a
+// 64-bit Zipkin trace ID, is padded with leading zeros, because a collector
+// rejects a whole batch that contains an ID of another length.
 func decodeID(id string, size int) []byte {
 	b, err := hex.DecodeString(id)
 	if err != nil || len(b) == 0 || len(b) > size {
@@ -79,12 +82,12 @@ func otlpString(s string) *commonpb.AnyValue {
 	return &commonpb.AnyValue{Value: &commonpb.AnyValue_StringValue{StringValue: cloneValidUTF8(s)}}
 }
 
-// otlp compiles an open_telemetry logger.
+// compileOTLPSink compiles an open_telemetry logger.
 func (s *Services) compileOTLPSink(
 	c *otelv3.OpenTelemetryAccessLogConfig, o format.Options, report func(string, ...any),
 ) (sink, error) {
 	service, common := c.GetGrpcService(),
-		c.GetCommonConfig() //nolint:staticcheck // common_config is deprecated, and what istiod sends
+		c.GetCommonConfig() //nolint:staticcheck // deprecated, but istiod sends it
 	if service == nil {
 		service = common.GetGrpcService()
 	}
@@ -118,7 +121,8 @@ func (s *Services) compileOTLPSink(
 	if err != nil {
 		return nil, err
 	}
-	// What a collector is told does not depend on the formats, so loggers that differ only in these share a connection.
+	// The connection to the collector does not depend on the formats, so
+	// loggers that differ only in their formats share one.
 	shared := proto.Clone(c).(*otelv3.OpenTelemetryAccessLogConfig)
 	shared.Body, shared.Attributes, shared.FilterStateObjectsToLog, shared.Formatters, shared.CustomTags = nil,
 		nil, nil, nil, nil
@@ -148,17 +152,23 @@ func (s *Services) compileOTLPSink(
 	return out, nil
 }
 
-// environmentDetector adds OTEL_RESOURCE_ATTRIBUTES to the resource.
+// environmentDetector is the name of the resource detector that adds the
+// attributes in OTEL_RESOURCE_ATTRIBUTES to the OTLP resource.
 const environmentDetector = "envoy.tracers.opentelemetry.resource_detectors.environment"
 
-// resource says who logs: log_name, zone_name, cluster_name and node_name, unless these are switched off, what the environment has if
-// its detector is on, and what is configured.
+// otlpResource returns the OTLP resource that identifies this proxy to the
+// collector. Its attributes are:
+//   - log_name, zone_name, cluster_name and node_name, unless the built-in
+//     labels are disabled
+//   - those in OTEL_RESOURCE_ATTRIBUTES, if the environment detector is
+//     configured
+//   - the configured resource_attributes
 func (s *Services) otlpResource(c *otelv3.OpenTelemetryAccessLogConfig, o format.Options) *resourcepb.Resource {
 	r := &resourcepb.Resource{}
 	if !c.GetDisableBuiltinLabels() {
 		name := c.GetLogName()
 		if name == "" {
-			name = c.GetCommonConfig().GetLogName() //nolint:staticcheck // deprecated, and what istiod sends
+			name = c.GetCommonConfig().GetLogName() //nolint:staticcheck // deprecated, but istiod sends it
 		}
 		n := s.opts.Node
 		for _, l := range [][2]string{
@@ -184,7 +194,9 @@ func (s *Services) otlpResource(c *otelv3.OpenTelemetryAccessLogConfig, o format
 	return r
 }
 
-// compileAny compiles the formats in a value. Text is formatted, lists and maps are gone into, and anything else stays, as in Envoy.
+// compileAnyValue compiles the format strings in an OTLP value. As in Envoy, a
+// string is treated as a format, lists and maps are compiled recursively, and
+// any other value is sent unchanged.
 func compileAnyValue(v *commonpb.AnyValue, o format.Options) (otlpValueFunc, error) {
 	switch v.GetValue().(type) {
 	case *commonpb.AnyValue_StringValue:

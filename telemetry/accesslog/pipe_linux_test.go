@@ -8,7 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Standard output is given room if it is a pipe, and is used as it is if not.
+// TestStdoutPipeBufferGrows verifies that a standard stream's buffer is
+// enlarged if the stream is a pipe, and that a regular file works unchanged.
 func TestStdoutPipeBufferGrows(t *testing.T) {
 	r, w, err := os.Pipe()
 	if err != nil {
@@ -32,8 +33,9 @@ func TestStdoutPipeBufferGrows(t *testing.T) {
 	}
 }
 
-// A named pipe that nobody reads cannot be opened, like a file on a network disk that is gone. Whoever asks for it does not wait, and lines come when
-// somebody reads.
+// TestBlockedOpenBuffersLines verifies that Open does not hang on a file that
+// cannot be opened yet, and that buffered lines are written once it can. A
+// named pipe without a reader simulates an unreachable network disk.
 func TestBlockedOpenBuffersLines(t *testing.T) {
 	path := t.TempDir() + "/log"
 	if err := unix.Mkfifo(path, 0o600); err != nil {
@@ -46,7 +48,7 @@ func TestBlockedOpenBuffersLines(t *testing.T) {
 		t.Fatal(err)
 	}
 	file.write([]byte("a line\n"))
-	time.Sleep(50 * time.Millisecond) // it waits by then
+	time.Sleep(50 * time.Millisecond) // let the flush block
 	r, err := os.Open(path)
 	if err != nil {
 		t.Fatal(err)

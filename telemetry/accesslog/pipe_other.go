@@ -4,6 +4,7 @@ package accesslog
 
 import "io"
 
-// Waypoints run on Linux; see pipe_linux.go.
+// growPipeBuffer does nothing on platforms other than Linux, where waypoints
+// run. See pipe_linux.go.
 
 func widen(io.Writer) {}

@@ -20,30 +20,40 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/httpservice"
 )
 
-// Dialer opens a connection to a log service. The bytes on it are plain: what the cluster wants (TLS, HBONE) is the dialer's.
+// A Dialer opens a connection to a log service. The caller reads and writes
+// plaintext; the Dialer applies the transport that the cluster requires, such
+// as TLS or HBONE.
 type Dialer = httpservice.Dialer
 
-// ServiceOptions configure [NewServices].
+// ServiceOptions configures [NewServices].
 type ServiceOptions struct {
-	// Dial finds the way to a cluster by its name; an error refuses the configuration. nil: there are no log services.
+	// Dial returns a Dialer for the cluster with the given name. If it returns
+	// an error, the logger that uses the cluster is disabled and reported. If
+	// Dial is nil, no log service can be used.
 	Dial func(cluster string) (Dialer, error)
-	// Node is told to log services: who we are.
+	// Node identifies this proxy to the log services.
 	Node *corev3.Node
-	// Buffer bounds the bytes of entries that wait for one service, or are being sent to it. Default 4 MiB, as for a file: some seconds of a
-	// busy proxy.
+	// Buffer is the maximum size in bytes of the entries that are queued for or
+	// being sent to one service. The default is 4 MiB, as for a file, which
+	// holds several seconds of a busy proxy's log.
 	Buffer int
-	// Timeout bounds how long a service may take for one batch. Default 5 s. A batch that took longer is sent again, with more time.
+	// Timeout is how long a service may take to accept one batch. The default
+	// is 5 seconds. A batch that times out is sent again with a longer timeout.
 	Timeout time.Duration
-	// Keep is how long entries wait for a service that does not take them. Default [delivery.Keep], 5 minutes.
+	// Keep is how long entries are retried while a service does not accept
+	// them. The default is [delivery.Keep], 5 minutes.
 	Keep time.Duration
-	// Idle is how long a service that gets no entries keeps its connection. Default 5 minutes.
+	// Idle is how long the connection to a service stays open while there are
+	// no entries to send. The default is 5 minutes.
 	Idle time.Duration
-	// Log is told when a service does not take entries, and when entries are lost. nil: silence.
+	// Log receives messages about failed deliveries and lost entries. If it is
+	// nil, nothing is logged.
 	Log *slog.Logger
 }
 
-// Services is the set of log services of a process (gRPC ALS, OpenTelemetry), one connection for each configuration, whatever
-// number of listeners log to it. Its methods may be called from any goroutine.
+// Services is the set of log services (gRPC ALS and OpenTelemetry collectors)
+// of a process. It keeps one connection per service configuration, however many
+// listeners use that configuration. Its methods are safe for concurrent use.
 type Services struct {
 	opts   ServiceOptions
 	counts delivery.Counts
@@ -53,15 +63,18 @@ type Services struct {
 	closed bool
 }
 
-// ServiceCounts tell what became of the entries for all log services, since the start.
+// ServiceCounts holds the number of entries by delivery outcome, summed over
+// all log services since [NewServices] was called.
 type ServiceCounts struct {
-	Sent     uint64 // handed to a service
-	Dropped  uint64 // never sent: too many were waiting
-	Failed   uint64 // sent, and not taken
-	Rejected uint64 // of these, what a collector rejected of batches that it took otherwise
+	Sent    uint64 // delivered to a service
+	Dropped uint64 // never sent because the queue was full
+	Failed  uint64 // sent but not accepted
+	// Rejected is the part of Failed that a collector rejected from batches
+	// that it otherwise accepted.
+	Rejected uint64
 }
 
-// NewServices returns an empty set.
+// NewServices returns an empty set of log services.
 func NewServices(o ServiceOptions) *Services {
 	if o.Buffer <= 0 {
 		o.Buffer = 4 << 20
@@ -75,13 +88,14 @@ func NewServices(o ServiceOptions) *Services {
 	return &Services{opts: o, queues: map[string]*entryQueue{}}
 }
 
-// Counts are the counters for metrics.
+// Counts returns the current delivery counters, for export as metrics.
 func (s *Services) Counts() ServiceCounts {
 	c := &s.counts
 	return ServiceCounts{c.Sent.Load(), c.Dropped.Load(), c.Failed.Load(), c.Rejected.Load()}
 }
 
-// Close sends what waits, for as long as ctx allows. Entries that come later are dropped and counted.
+// Close sends the queued entries, and abandons any that remain when ctx is
+// done. Entries that are logged after Close are dropped and counted.
 func (s *Services) Close(ctx context.Context) {
 	s.mu.Lock()
 	s.closed = true
@@ -95,7 +109,9 @@ func (s *Services) Close(ctx context.Context) {
 	wg.Wait()
 }
 
-// get finds or makes the service of a configuration.
+// getOrCreateQueue returns the queue for the service with the given
+// configuration, and calls create if there is none yet. It returns an error if
+// s is closed.
 func (s *Services) getOrCreateQueue(config proto.Message, create func() *entryQueue) (*entryQueue, error) {
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(config)
 	if err != nil {
@@ -113,34 +129,38 @@ func (s *Services) getOrCreateQueue(config proto.Message, create func() *entryQu
 	return s.queues[key], nil
 }
 
-// hostOf is the host of istiod's cluster names, "outbound|4317||otel.default.svc".
+// clusterHost returns the host part of an istiod cluster name, such as
+// "otel.default.svc" for "outbound|4317||otel.default.svc".
 func clusterHost(cluster string) string { return cluster[strings.LastIndexByte(cluster, '|')+1:] }
 
-// options is what a way to a collector takes from the process.
+// clientOptions returns the options for creating a client for a log service. s
+// may be nil.
 func (s *Services) clientOptions(o format.Options) httpservice.Options {
-	if s == nil { // there are no log services
+	if s == nil { // log services are not available
 		return httpservice.Options{}
 	}
 	return httpservice.Options{Dial: s.opts.Dial, Format: o, Timeout: s.opts.Timeout}
 }
 
 const (
-	defaultFlushInterval = time.Second // buffer_flush_interval; Envoy's default
-	defaultBatchSize     = 16 << 10    // buffer_size_bytes; Envoy's default
-	// maxBatch bounds the bytes of one message: a quarter of what gRPC servers take by default.
+	defaultFlushInterval = time.Second // Envoy's default buffer_flush_interval
+	defaultBatchSize     = 16 << 10    // Envoy's default buffer_size_bytes
+	// maxMessageBytes limits the size of one message to a log service. It is a
+	// quarter of the default limit of gRPC servers.
 	maxMessageBytes = 1 << 20
 )
 
-// queue takes the entries for one log service.
+// An entryQueue buffers the entries for one log service.
 type entryQueue = delivery.Queue[proto.Message]
 
-// newQueue makes the queue for a service, which is known by its cluster.
+// newQueue creates the queue for a log service. cluster identifies the service
+// in log messages.
 func (s *Services) newQueue(cluster string, timeout time.Duration, flush *durationpb.Duration,
 	size *wrapperspb.UInt32Value,
 	send func(context.Context, []proto.Message) error, close func(),
 ) *entryQueue {
 	batch := defaultBatchSize
-	if size != nil { // 0: each entry is sent at once
+	if size != nil { // 0 sends each entry immediately
 		batch = int(size.GetValue())
 	}
 	return delivery.NewQueue(delivery.QueueOptions[proto.Message]{

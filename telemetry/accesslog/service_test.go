@@ -35,7 +35,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/format"
 )
 
-// collectors is a real gRPC server of both services.
+// fakeCollector implements the gRPC access log service and the OTLP logs
+// service, and records the requests that it receives.
 type fakeCollector struct {
 	alsv3.UnimplementedAccessLogServiceServer
 	logspb.UnimplementedLogsServiceServer
@@ -47,9 +48,9 @@ type fakeCollector struct {
 	batchCount        int
 	exports           []*logspb.ExportLogsServiceRequest
 	headers           metadata.MD
-	stall             chan struct{} // while it is open nothing is read
-	busyResponsesLeft atomic.Int32  // exports that it will refuse before it takes one
-	rejectsPerExport  int64         // records of each export
+	stall             chan struct{} // if set, blocks reads until closed
+	busyResponsesLeft atomic.Int32  // exports to fail before accepting one
+	rejectsPerExport  int64         // records to reject in each export
 }
 
 func (c *fakeCollector) StreamAccessLogs(s alsv3.AccessLogService_StreamAccessLogsServer) error {
@@ -59,7 +60,7 @@ func (c *fakeCollector) StreamAccessLogs(s alsv3.AccessLogService_StreamAccessLo
 		}
 		m, err := s.Recv()
 		if err != nil {
-			return nil //nolint:nilerr // the client has ended the stream
+			return nil //nolint:nilerr // the client closed the stream
 		}
 		c.mu.Lock()
 		c.batchCount++
@@ -92,7 +93,7 @@ func (c *fakeCollector) Export(
 	}, nil
 }
 
-// ServeHTTP is OTLP over HTTP.
+// ServeHTTP implements OTLP over HTTP.
 func (c *fakeCollector) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	m := &logspb.ExportLogsServiceRequest{}
 	body, err := io.ReadAll(r.Body)
@@ -105,12 +106,13 @@ func (c *fakeCollector) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusServiceUnavailable)
 		return
 	}
-	b, _ := proto.Marshal(resp) // it has no text that is not UTF-8
+	b, _ := proto.Marshal(resp) // cannot fail: all strings are UTF-8
 	w.Header().Set("Content-Type", "application/x-protobuf")
-	_, _ = w.Write(b) // the client may have gone
+	_, _ = w.Write(b) // the client may have disconnected
 }
 
-// entries is how many came, of whatever kind.
+// entryCount returns the total number of ALS entries and OTLP log records
+// received.
 func (c *fakeCollector) entryCount() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -121,14 +123,15 @@ func (c *fakeCollector) entryCount() int {
 	return n
 }
 
-// serveAny serves gRPC or HTTP until stop is called.
+// serveGRPCOrHTTP serves c on l until stop is called. It uses HTTP if overHTTP
+// is true, and gRPC otherwise.
 func (c *fakeCollector) serveGRPCOrHTTP(t *testing.T, l net.Listener, overHTTP bool) (stop func()) {
 	t.Helper()
 	if !overHTTP {
 		return c.serveGRPC(t, l).Stop
 	}
 	s := &http.Server{Handler: c, ReadHeaderTimeout: time.Minute}
-	go func() { _ = s.Serve(l) }() // ends with Close
+	go func() { _ = s.Serve(l) }() // returns on Close
 	return func() { _ = s.Close() }
 }
 
@@ -137,12 +140,13 @@ func (c *fakeCollector) serveGRPC(t *testing.T, l net.Listener) *grpc.Server {
 	s := grpc.NewServer()
 	alsv3.RegisterAccessLogServiceServer(s, c)
 	logspb.RegisterLogsServiceServer(s, c)
-	go func() { _ = s.Serve(l) }() // ends with Stop
+	go func() { _ = s.Serve(l) }() // returns on Stop
 	t.Cleanup(s.Stop)
 	return s
 }
 
-// services dials addr whatever the cluster is called.
+// newTestServices returns a Services that dials addr for every cluster whose
+// name contains "logs". Other clusters do not exist.
 func newTestServices(t *testing.T, addr string, o ServiceOptions) *Services {
 	t.Helper()
 	o.Node = &corev3.Node{Id: "waypoint~1", Cluster: "waypoint.default", Locality: &corev3.Locality{Zone: "z1"}}
@@ -173,7 +177,8 @@ const (
 			{"key":"peer","value":{"kvlist_value":{"values":[{"key":"name","value":{"string_value":"%FILTER_STATE(upstream_peer:FIELD:workload)%"}}]}}}]}}}`
 )
 
-// otelOverHTTP is the same logger with another way to its collector.
+// otelHTTPLoggerJSON is otelLoggerJSON with an HTTP service in place of the
+// gRPC service.
 var otelHTTPLoggerJSON = strings.NewReplacer(grpcServiceJSON+`,`, ``,
 	`"body":`, `"http_service":{"http_uri":{"uri":"http://logs/v1/logs","cluster":"outbound|4318||logs.default.svc","timeout":"60s"}},"body":`).Replace(otelLoggerJSON)
 
@@ -241,12 +246,15 @@ func listenLoopback(t *testing.T) net.Listener {
 	return l
 }
 
-// What an access log service gets: who logs, once per stream, and entries with Envoy's fields; HTTP and TCP on streams of their own.
+// TestALSEntriesMatchEnvoy verifies that an access log service receives the
+// proxy's identifier once per stream, and entries with Envoy's fields. HTTP and
+// TCP entries must use separate streams.
 func TestALSEntriesMatchEnvoy(t *testing.T) {
 	l, c := listenLoopback(t), &fakeCollector{}
 	c.serveGRPC(t, l)
 	s := newTestServices(t, l.Addr().String(), ServiceOptions{})
-	mustCompileLoggers(t, s, httpALSLoggerJSON) // a second listener with the same logger shares the stream
+	// A second listener with the same logger shares the stream.
+	mustCompileLoggers(t, s, httpALSLoggerJSON)
 	logs := mustCompileLoggers(t, s, httpALSLoggerJSON, tcpALSLoggerJSON)
 	r := sampleRecord()
 	logs.Log(&r)
@@ -311,16 +319,19 @@ func TestALSEntriesMatchEnvoy(t *testing.T) {
 	}
 }
 
-// What a collector gets: body and attributes by their formats, the trace, who logs, and the headers that are configured.
+// TestOTLPLogsOverGRPC verifies that a collector receives the formatted body
+// and attributes, the trace and span IDs, the proxy's resource attributes and
+// the configured headers.
 func TestOTLPLogsOverGRPC(t *testing.T) {
 	l, c := listenLoopback(t), &fakeCollector{}
 	c.serveGRPC(t, l)
 	s := newTestServices(t, l.Addr().String(), ServiceOptions{})
 	r := sampleRecord()
-	log := mustCompileLoggers(t, s, strings.Replace(otelLoggerJSON, `"0.02s"`, `"60s"`, 1)) // one batch, at the end
+	// Send a single batch on Close.
+	log := mustCompileLoggers(t, s, strings.Replace(otelLoggerJSON, `"0.02s"`, `"60s"`, 1))
 	log.Log(&r)
 	old := sampleRecord()
-	old.TraceID = old.TraceID[16:] // Zipkin's first ids had 64 bits
+	old.TraceID = old.TraceID[16:] // early Zipkin IDs had 64 bits
 	log.Log(&old)
 	s.Close(t.Context())
 	c.mu.Lock()
@@ -358,7 +369,9 @@ func TestOTLPLogsOverGRPC(t *testing.T) {
 	}
 }
 
-// The same over HTTP, to a collector that is restarting: the batch comes again. With tags, and with what the environment says of us.
+// TestOTLPLogsOverHTTP verifies that a batch is sent again to an HTTP collector
+// that is restarting. It also checks custom tags and the resource attributes
+// from the environment.
 func TestOTLPLogsOverHTTP(t *testing.T) {
 	requests, export := 0, &logspb.ExportLogsServiceRequest{}
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -412,7 +425,9 @@ func TestOTLPLogsOverHTTP(t *testing.T) {
 	}
 }
 
-// A service that reads nothing makes nobody wait: what does not fit is dropped and counted, and memory is bounded.
+// TestStalledServiceDoesNotBlock verifies that a service that stops reading
+// does not block Log. Entries that exceed the buffer limit must be dropped and
+// counted.
 func TestStalledServiceDoesNotBlock(t *testing.T) {
 	l, c := listenLoopback(t), &fakeCollector{stall: make(chan struct{})}
 	c.serveGRPC(t, l)
@@ -421,7 +436,9 @@ func TestStalledServiceDoesNotBlock(t *testing.T) {
 	logs := mustCompileLoggers(t, s, httpALSLoggerJSON)
 	r := sampleRecord()
 	const n = 1000
-	for range n { // if one of them waited for the service, this would never end: it reads nothing until stall is closed
+	// If Log waited for the service, this loop would hang, because the service
+	// reads nothing until stall is closed.
+	for range n {
 		logs.Log(&r)
 	}
 	if d := s.Counts().Dropped; d == 0 {
@@ -436,7 +453,9 @@ func TestStalledServiceDoesNotBlock(t *testing.T) {
 	}
 }
 
-// The log says that entries wait for a service, and why, and how many are lost in the end, whatever its protocol.
+// TestDeliveryFailuresAreLogged verifies that, for every protocol, the proxy
+// logs that it is retrying, the error, and the number of entries that were
+// finally lost.
 func TestDeliveryFailuresAreLogged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for name, logger := range map[string]string{
@@ -468,14 +487,18 @@ func TestDeliveryFailuresAreLogged(t *testing.T) {
 	})
 }
 
-// A service that is not there, or is busy, or dies, gets each entry when it is back.
+// TestEntriesDeliveredAfterServiceRecovers verifies that a service that was
+// down, busy or restarted receives every entry after it recovers.
 func TestEntriesDeliveredAfterServiceRecovers(t *testing.T) {
 	for name, logger := range map[string]string{
 		"ALS": httpALSLoggerJSON, "OpenTelemetry": otelLoggerJSON, "OpenTelemetry over HTTP": otelHTTPLoggerJSON,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			var at atomic.Pointer[string] // nil while it is away: a port that was closed may be somebody else's by then
+			// at is nil while the service is down. Dialing the old address
+			// would be unsafe, because another process may have reused the
+			// port.
+			var at atomic.Pointer[string]
 			c, s, connected := &fakeCollector{}, newTestServices(t, "", ServiceOptions{}), &atomic.Int32{}
 			defer s.Close(t.Context())
 			s.opts.Dial = func(string) (Dialer, error) {
@@ -493,20 +516,24 @@ func TestEntriesDeliveredAfterServiceRecovers(t *testing.T) {
 				}, nil
 			}
 			logs, r, n := mustCompileLoggers(t, s, logger), sampleRecord(), 0
-			for _, busy := range []int{0, 2, 0} { // requests that it refuses before it takes one
+			for _, busy := range []int{0, 2, 0} { // requests to fail before accepting one
 				for range 10 {
 					logs.Log(&r)
-					time.Sleep(10 * time.Millisecond) // several batches wait
+					time.Sleep(10 * time.Millisecond) // queue several batches
 					n++
 				}
 				l := listenLoopback(t)
 				at.Store(new(l.Addr().String()))
 				c.busyResponsesLeft.Store(int32(busy))
 				stop := c.serveGRPCOrHTTP(t, l, name == "OpenTelemetry over HTTP")
-				waitFor(t, func() bool { return c.entryCount() == n && s.Counts().Sent == uint64(n) }) // without its answer a batch would come twice
+				// Wait for the response too; without it the batch would be sent
+				// twice.
+				waitFor(t, func() bool { return c.entryCount() == n && s.Counts().Sent == uint64(n) })
 				at.Store(nil)
 				stop()
-				waitFor(t, func() bool { return connected.Load() == 0 }) // an access log service acknowledges nothing: what it is sent as it dies is lost
+				// An access log service sends no acknowledgments, so entries
+				// sent while it shuts down would be lost.
+				waitFor(t, func() bool { return connected.Load() == 0 })
 			}
 			if got := s.Counts(); got != (ServiceCounts{Sent: uint64(n)}) {
 				t.Errorf("counts %+v", got)
@@ -515,7 +542,7 @@ func TestEntriesDeliveredAfterServiceRecovers(t *testing.T) {
 	}
 }
 
-// closing tells when its user closes a connection.
+// A closeNotifyConn is a net.Conn that calls onClose when it is closed.
 type closeNotifyConn struct {
 	net.Conn
 	onClose func()
@@ -526,7 +553,9 @@ func (c *closeNotifyConn) Close() error {
 	return c.Conn.Close()
 }
 
-// What a collector rejects of a batch is counted as such, and the rest as sent. Nothing is sent again, and the log has the collector's words.
+// TestOTLPPartialSuccessIsCounted verifies that the records a collector rejects
+// from a batch are counted as rejected and the rest as sent. Nothing is
+// retried, and the collector's message is logged.
 func TestOTLPPartialSuccessIsCounted(t *testing.T) {
 	for name, logger := range map[string]string{"gRPC": otelLoggerJSON, "HTTP": otelHTTPLoggerJSON} {
 		t.Run(name, func(t *testing.T) {
@@ -548,10 +577,12 @@ func TestOTLPPartialSuccessIsCounted(t *testing.T) {
 	}
 }
 
-// A log service that does not know the method, or does not let us in, ends each stream at once. The log says why nothing arrives.
+// TestRejectedStreamIsLogged verifies that the proxy logs the reason when a
+// service closes each stream immediately, as it does if it does not implement
+// the method or denies access.
 func TestRejectedStreamIsLogged(t *testing.T) {
 	l, out := listenLoopback(t), &syncBuffer{}
-	server := grpc.NewServer() // without any service
+	server := grpc.NewServer() // no service is registered
 	go func() { _ = server.Serve(l) }()
 	defer server.Stop()
 	s := newTestServices(t, l.Addr().String(), ServiceOptions{Log: slog.New(slog.NewTextHandler(out, nil))})
@@ -563,7 +594,9 @@ func TestRejectedStreamIsLogged(t *testing.T) {
 	})
 }
 
-// mute is a connection whose other end may vanish without a word, as with its node: what is written then is lost, and nothing comes.
+// A blackholeConn simulates a peer that disappears silently, as when its node
+// fails. Once discardWrites is set, writes succeed but are discarded, so no
+// response arrives.
 type blackholeConn struct {
 	net.Conn
 	discardWrites *atomic.Bool
@@ -576,7 +609,9 @@ func (m blackholeConn) Write(p []byte) (int, error) {
 	return m.Conn.Write(p)
 }
 
-// A service that vanishes does not keep its connection: entries come to another endpoint.
+// TestUnresponsiveServiceIsRedialed verifies that the connection to a service
+// that silently disappears is replaced, so that entries can reach another
+// endpoint.
 func TestUnresponsiveServiceIsRedialed(t *testing.T) {
 	for name, logger := range map[string]string{"als": httpALSLoggerJSON, "otel": otelLoggerJSON} {
 		t.Run(name, func(t *testing.T) {
@@ -595,7 +630,9 @@ func TestUnresponsiveServiceIsRedialed(t *testing.T) {
 				}, err
 			}
 			logs, r := mustCompileLoggers(t, s, logger), sampleRecord()
-			r.RequestHeaders = headerLines{"user-agent": strings.Repeat("x", 30_000)} // a stream of entries learns that nobody reads when its window is full
+			// Use large entries, because an ALS stream detects an unresponsive
+			// peer only when its flow-control window is full.
+			r.RequestHeaders = headerLines{"user-agent": strings.Repeat("x", 30_000)}
 			arrived := func() int {
 				c.mu.Lock()
 				defer c.mu.Unlock()
@@ -610,13 +647,14 @@ func TestUnresponsiveServiceIsRedialed(t *testing.T) {
 			}
 			arrives()
 			last.Load().Store(true)
-			time.Sleep(50 * time.Millisecond) // what was on its way arrives
+			time.Sleep(50 * time.Millisecond) // let in-flight entries arrive
 			arrives()
 		})
 	}
 }
 
-// The connection ends when nothing is logged any more, and comes back with the next entry.
+// TestIdleServiceConnectionIsClosed verifies that the connection is closed when
+// nothing is logged, and reopened for the next entry.
 func TestIdleServiceConnectionIsClosed(t *testing.T) {
 	l, c := listenLoopback(t), &fakeCollector{}
 	c.serveGRPC(t, l)

@@ -6,13 +6,17 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// activation gives an expression its variables: one record. The values that it gives out are only valid while the expression runs.
+// An activation resolves the variables of a CEL expression from one record. The
+// values that it returns are valid only while the expression is being
+// evaluated.
 type activation struct {
 	env    *Env
 	record *telemetry.Record
 }
 
-// attributes finds the attributes of a variable that is a map with fixed names; nil for any other name.
+// attributeFuncFor returns the lookup function for a CEL variable with a fixed
+// set of attributes, such as request or response. It returns nil for any other
+// name.
 func attributeFuncFor(variable string) attributeFunc {
 	switch variable {
 	case "request":
@@ -33,7 +37,8 @@ func attributeFuncFor(variable string) attributeFunc {
 	return nil
 }
 
-// isVariable tells whether there is a variable of that name. A peer may be absent all the same.
+// isVariable reports whether name is a CEL variable that this package defines.
+// A peer variable may still be absent from a particular record.
 func isVariable(name string) bool {
 	switch name {
 	case "metadata", "filter_state", "upstream_filter_state", "node", "downstream_peer", "upstream_peer":
@@ -48,7 +53,8 @@ func (a *activation) ResolveName(name string) (any, bool) {
 	case "metadata":
 		return lazyMap{metadataMap{a.record, telemetry.MetadataRequest}}, true
 	case "filter_state", "upstream_filter_state":
-		// Of the upstream's filter state only the peers are known, and these are in the record.
+		// The peers are the only known upstream filter state, and they are
+		// stored in the record.
 		return lazyMap{filterStateMap{a.record}}, true
 	case "node":
 		return a.env.nodeValue, true

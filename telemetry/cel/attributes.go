@@ -12,7 +12,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// attribute finds one attribute of a group. v is nil if the record has none; known is false for a name that no record has.
+// An attributeFunc returns the named attribute of a CEL variable such as
+// request. v is nil if the current record has no value for the attribute. known
+// is false if the variable has no attribute with that name.
 type attributeFunc func(a *activation, name string) (v ref.Val, known bool)
 
 func optionalString(s string, ok bool) (ref.Val, bool) {
@@ -144,7 +146,9 @@ func connectionAttribute(a *activation, name string) (ref.Val, bool) {
 	return tlsAttribute(r.TLS, name)
 }
 
-// handshakeAttribute is what a TLS handshake proved of the other side. t is nil without one.
+// tlsAttribute returns the named TLS attribute, such as tls_version or a
+// property of the peer certificate. t is nil if there was no TLS handshake. The
+// results are those of an [attributeFunc].
 func tlsAttribute(t *telemetry.TLS, name string) (ref.Val, bool) {
 	var get func(*x509.Certificate) string
 	switch name {
@@ -158,7 +162,7 @@ func tlsAttribute(t *telemetry.TLS, name string) (ref.Val, bool) {
 		if c == nil {
 			return nil, true
 		}
-		return types.String(c.Subject.String()), true // Istio's have an empty one
+		return types.String(c.Subject.String()), true // empty in Istio's certificates
 	case "uri_san_peer_certificate":
 		get = func(c *x509.Certificate) string {
 			if len(c.URIs) == 0 {
@@ -192,7 +196,7 @@ func upstreamAttribute(a *activation, name string) (ref.Val, bool) {
 		return nonEmptyString(r.UpstreamHost)
 	case "port":
 		if r.UpstreamInternal() {
-			return nil, true // an address inside of Envoy has no port
+			return nil, true // an Envoy internal address has no port
 		}
 		return portValue(r.UpstreamAddress)
 	case "local_address":

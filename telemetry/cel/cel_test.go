@@ -138,15 +138,17 @@ func sampleNode(t testing.TB) *corev3.Node {
 	}
 }
 
-// testdata/cel.txt is the specification. Each case names a record above, an expression, and then what it prints, whether it is
-// true for a filter, what JSON it is, and what is reported when it is compiled.
+// TestExpressionsMatchGolden evaluates the cases in testdata/cel.txt, which
+// serves as the specification. Each case names one of sampleRecords and an
+// expression. The expected result lists the printed value, whether a filter
+// matches, the JSON value, and the attributes reported at compile time.
 func TestExpressionsMatchGolden(t *testing.T) {
 	const file = "testdata/cel.txt"
 	f, err := os.Open(file)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer func() { _ = f.Close() }() // read only
+	defer func() { _ = f.Close() }() // opened read-only
 	env, recs := NewEnv(sampleNode(t)), sampleRecords(t)
 	var out strings.Builder
 	record, cases := "", 0
@@ -164,7 +166,7 @@ func TestExpressionsMatchGolden(t *testing.T) {
 			}
 			out.WriteString(line + "\n")
 		case strings.HasPrefix(line, "  => "):
-			// written anew below
+			// Skip the old result. The default case regenerates it.
 		default:
 			cases++
 			out.WriteString(line + "\n  => " + describeResult(env, line, recs[record]) + "\n")
@@ -214,7 +216,6 @@ func describeResult(env *Env, expression string, r *telemetry.Record) string {
 	return b.String()
 }
 
-// One program serves many requests at once.
 func TestProgramIsSafeForConcurrentUse(t *testing.T) {
 	p, err := NewEnv(nil).Compile(`request.path + "!" + string(response.code)`)
 	if err != nil {
@@ -236,7 +237,7 @@ func TestProgramIsSafeForConcurrentUse(t *testing.T) {
 	wg.Wait()
 }
 
-// Whatever the expression, neither Compile nor an evaluation panics.
+// FuzzCompile verifies that no expression makes Compile or an evaluation panic.
 func FuzzCompile(f *testing.F) {
 	for _, s := range []string{
 		"request.path", "1/0", "[1][2]", "request.headers.map(h, h + '!')", "timestamp('x')", "duration('1h') * 2",

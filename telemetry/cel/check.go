@@ -13,8 +13,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// check walks an expression. It returns the attributes in it that no record has. The error names a function that nobody knows:
-// the planner would only find out at run time.
+// checkExpr walks a parsed expression and returns the attributes in it that no
+// record can have. It returns an error for an unknown function, which the CEL
+// planner would detect only at run time, and for unsupported constructs.
 func checkExpr(e ast.Expr) (unavailable []string, err error) {
 	c := exprChecker{}
 	c.walk(e, nil)
@@ -32,7 +33,8 @@ func (c *exprChecker) addUnavailable(name string) {
 	}
 }
 
-// walk goes through e; locals are the variables of the comprehensions around it.
+// walk checks e and its subexpressions. locals holds the variables of the
+// enclosing comprehensions.
 func (c *exprChecker) walk(e ast.Expr, locals []string) {
 	if e == nil || e.Kind() == ast.UnspecifiedExprKind {
 		return
@@ -52,7 +54,8 @@ func (c *exprChecker) walk(e ast.Expr, locals []string) {
 		call := e.AsCall()
 		target, name := call.Target(), call.FunctionName()
 		if target.Kind() == ast.IdentKind && regexFunctions[target.AsIdent()+"."+name] != nil {
-			target, name = nil, target.AsIdent()+"."+name // the parser takes the dot in a name for a call of a member
+			// The parser treats a dotted function name as a member call.
+			target, name = nil, target.AsIdent()+"."+name
 		}
 		if !isFunction(name) && c.err == nil {
 			c.err = fmt.Errorf("unknown function %q", name)
@@ -63,7 +66,7 @@ func (c *exprChecker) walk(e ast.Expr, locals []string) {
 				return
 			}
 		}
-		c.walk(target, locals) // of a member function
+		c.walk(target, locals) // the receiver of a member function
 		for _, a := range call.Args() {
 			c.walk(a, locals)
 		}
@@ -85,7 +88,8 @@ func (c *exprChecker) walk(e ast.Expr, locals []string) {
 		c.walk(f.IterRange(), locals)
 		c.walk(f.AccuInit(), locals)
 		if len(locals) > 0 && c.err == nil {
-			// Its time would grow with the square of what a client sends. Envoy's access log has no macros at all.
+			// The cost of nested macros would be quadratic in the size of
+			// client input. Envoy's access log supports no macros at all.
 			c.err = errors.New("nested macros (all, exists, map, filter) are not supported")
 		}
 		inner := []string{f.IterVar(), f.AccuVar(), f.IterVar2()}
@@ -95,7 +99,9 @@ func (c *exprChecker) walk(e ast.Expr, locals []string) {
 	}
 }
 
-// attribute reports operand.name if it is an attribute that no record has. It is true if operand is a variable of ours.
+// checkAttribute records operand.name as unavailable if no record can have that
+// attribute. It reports whether operand is a variable with a fixed set of
+// attributes, such as request.
 func (c *exprChecker) checkAttribute(operand ast.Expr, name string, locals []string) bool {
 	if operand.Kind() != ast.IdentKind || slices.Contains(locals, operand.AsIdent()) {
 		return false
@@ -120,7 +126,9 @@ func isType(name string) bool {
 	return false
 }
 
-// isFunction knows the functions of the standard library, those of Envoy's, and the operators that the planner handles itself.
+// isFunction reports whether name is a function of the CEL standard library,
+// one of Envoy's regex functions, or an operator that the planner implements
+// itself.
 func isFunction(name string) bool {
 	switch name {
 	case operators.LogicalAnd, operators.LogicalOr, operators.Conditional, operators.Equals, operators.NotEquals,

@@ -14,7 +14,8 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 )
 
-// Env compiles expressions. Its methods may be called from any goroutine. The zero value is usable and knows no node.
+// An Env compiles CEL expressions. Its methods are safe for concurrent use. The
+// zero value is ready to use and has an empty node.
 type Env struct {
 	node *corev3.Node
 
@@ -25,13 +26,18 @@ type Env struct {
 	nodeValue          lazyMap
 }
 
-// NewEnv returns an environment in which xds.node is the given one.
+// NewEnv returns an environment in which the attribute xds.node describes node.
+// node may be nil.
 func NewEnv(node *corev3.Node) *Env { return &Env{node: node} }
 
-// maxExpression bounds an expression, in code points: a hundred times what people write, and a compile time of milliseconds.
+// maxExpressionLength is the maximum length of a CEL expression, in code
+// points. It is a hundred times the length of typical expressions and keeps
+// compile times in the milliseconds.
 const maxExpressionLength = 16 << 10
 
-// start makes what all expressions share. It is only called when there is one.
+// initOnce creates the parser and interpreter that all expressions share,
+// unless they already exist. It is called on first use, so an unused Env stays
+// small. The caller must hold e.mu.
 func (e *Env) initOnce() error {
 	if e.interp != nil {
 		return nil
@@ -66,11 +72,15 @@ func (e *Env) initOnce() error {
 	return nil
 }
 
-// Compile parses and plans an expression. The error says where it is malformed, or which function nobody knows.
+// Compile parses expression and prepares it for evaluation. It returns an error
+// that gives the position of a syntax error, or names an unknown function or
+// unsupported construct.
 func (e *Env) Compile(expression string) (p *Program, err error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	defer func() { // as in eval; constants are evaluated here
+	// cel-go may panic, as in eval, because constants are evaluated at compile
+	// time.
+	defer func() {
 		if r := recover(); r != nil {
 			p, err = nil, fmt.Errorf("CEL expression %q: %v", expression, r)
 		}

@@ -22,7 +22,7 @@ import (
 
 var jsonValueType = reflect.TypeFor[*structpb.Value]()
 
-// appendValue prints a value as Envoy does.
+// appendValue appends a CEL value to dst, formatted as Envoy prints it.
 func appendValue(dst []byte, v ref.Val) []byte {
 	switch v := v.(type) {
 	case types.Bool:
@@ -53,7 +53,7 @@ func appendValue(dst []byte, v ref.Val) []byte {
 	return append(append(dst, v.Type().TypeName()...), " value"...)
 }
 
-// appendDouble prints six digits, as absl::StrCat.
+// appendDouble appends f to dst with six significant digits, like absl::StrCat.
 func appendDouble(dst []byte, f float64) []byte {
 	switch {
 	case math.IsInf(f, 1):
@@ -66,7 +66,9 @@ func appendDouble(dst []byte, f float64) []byte {
 	return strconv.AppendFloat(dst, f, 'g', 6, 64)
 }
 
-// appendDuration prints a duration as absl::FormatDuration: "1.5s", "1h", "72h3m0.5s", "0". Go's form differs in its zeros.
+// appendDuration appends d to dst in the format of absl::FormatDuration, for
+// example "1.5s", "1h", "72h3m0.5s" or "0". Unlike Go's format, it omits units
+// that are zero.
 func appendDuration(dst []byte, d time.Duration) []byte {
 	if d == 0 {
 		return append(dst, '0')
@@ -78,13 +80,15 @@ func appendDuration(dst []byte, d time.Duration) []byte {
 	if strings.HasSuffix(s, "h0m") {
 		s = strings.TrimSuffix(s, "0m")
 	}
-	// Inside, a zero stays out as well: 1h0m5s is 1h5s.
+	// A zero unit in the middle is omitted too, so 1h0m5s becomes 1h5s.
 	s = strings.Replace(s, "h0m", "h", 1)
 	return append(dst, s...)
 }
 
-// appendJSON adds numbers, bools, maps and lists as JSON, and anything else as text that is not escaped yet: bytes in base64,
-// durations and timestamps as protobuf has them: 1.500s, 2026-01-02T03:04:05.500Z.
+// appendJSON appends v to dst. Numbers, bools, maps and lists are appended as
+// JSON. Any other value is appended as an unquoted, unescaped string, and the
+// result text is true. Bytes are encoded in base64. Durations and timestamps
+// use the protobuf JSON form, such as 1.500s and 2026-01-02T03:04:05.500Z.
 func appendJSON(dst []byte, v ref.Val) (out []byte, text bool) {
 	switch v := v.(type) {
 	case types.Bool, types.Int, types.Uint:
@@ -100,7 +104,9 @@ func appendJSON(dst []byte, v ref.Val) (out []byte, text bool) {
 	case types.Double, traits.Mapper, traits.Lister:
 		native, err := v.ConvertToNative(jsonValueType)
 		if err != nil {
-			return appendValue(dst, v), true // a map of attributes: Envoy prints its kind, too
+			// For a map of attributes, Envoy also prints only the kind of
+			// value.
+			return appendValue(dst, v), true
 		}
 		b, err := json.Marshal(native.(*structpb.Value).AsInterface())
 		if err != nil {
@@ -111,7 +117,9 @@ func appendJSON(dst []byte, v ref.Val) (out []byte, text bool) {
 	return appendValue(dst, v), true
 }
 
-// appendMessage adds a message that is text in JSON. One that JSON does not have, such as a time before the year 1, adds nothing.
+// appendProtoJSONString appends the JSON form of m to dst without its quotes. m
+// must be a message whose JSON form is a string. It appends nothing if m has no
+// valid JSON form, such as a timestamp before the year 1.
 func appendProtoJSONString(dst []byte, m proto.Message) []byte {
 	b, err := protojson.Marshal(m)
 	if err != nil {

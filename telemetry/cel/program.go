@@ -8,23 +8,29 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// Program is a compiled expression. It is immutable and may be used by any number of goroutines.
+// A Program is a compiled CEL expression. It is immutable and safe for
+// concurrent use.
 type Program struct {
 	env         *Env
 	plan        interpreter.Interpretable
 	unavailable []string
 }
 
-// Unavailable are the attributes in the expression that no record ever has, such as "request.hots" or "upstream.num_endpoints":
-// what depends on them fails each time. They are to be reported, not refused, since Envoy takes them too.
+// Unavailable returns the attributes in the expression that no record can have,
+// such as "request.hots" or "upstream.num_endpoints". A subexpression that
+// depends on one of them always fails. Callers should report these attributes
+// but not reject the expression, because Envoy accepts it.
 func (p *Program) Unavailable() []string { return p.unavailable }
 
-// Bool is whether the expression is true. An error, or a value that is no bool, is false.
+// Bool reports whether the expression evaluates to true for r. It returns false
+// if evaluation fails or the result is not a bool.
 func (p *Program) Bool(r *telemetry.Record) bool {
 	return p.eval(r) == types.True
 }
 
-// Append adds the value as Envoy prints it. ok is false, and nothing is added, if there is none.
+// Append evaluates the expression for r and appends the result to dst,
+// formatted as Envoy prints it. If evaluation fails, it appends nothing and ok
+// is false.
 func (p *Program) Append(dst []byte, r *telemetry.Record) (out []byte, ok bool) {
 	v := p.eval(r)
 	if v == nil {
@@ -33,8 +39,11 @@ func (p *Program) Append(dst []byte, r *telemetry.Record) (out []byte, ok bool) 
 	return appendValue(dst, v), true
 }
 
-// AppendJSON adds the value as JSON: numbers, bools, maps and lists keep their type, anything else is text. ok is false, and
-// nothing is added, if there is none. text tells that what was added is the inside of a JSON string, not yet escaped.
+// AppendJSON evaluates the expression for r and appends the result to dst for
+// use in JSON. Numbers, bools, maps and lists keep their type. For any other
+// value, text is true, and the appended bytes are a string that the caller must
+// escape and quote. If evaluation fails, AppendJSON appends nothing and ok is
+// false.
 func (p *Program) AppendJSON(dst []byte, r *telemetry.Record) (out []byte, text, ok bool) {
 	v := p.eval(r)
 	if v == nil {
@@ -44,16 +53,18 @@ func (p *Program) AppendJSON(dst []byte, r *telemetry.Record) (out []byte, text,
 	return out, text, true
 }
 
-// Text is Append as a string.
+// Text is like [Program.Append] but returns the result as a string.
 func (p *Program) Text(r *telemetry.Record) (string, bool) {
 	var buf [64]byte
 	out, ok := p.Append(buf[:0], r)
 	return string(out), ok
 }
 
-// eval is nil for an error.
+// eval evaluates the expression for r. It returns nil if evaluation fails.
 func (p *Program) eval(r *telemetry.Record) (v ref.Val) {
-	defer func() { // cel-go panics where it meets a state that it does not expect; an expression must not end the process
+	// cel-go panics on unexpected states, and an expression must not crash the
+	// process.
+	defer func() {
 		if recover() != nil {
 			v = nil
 		}

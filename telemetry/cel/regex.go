@@ -12,10 +12,13 @@ import (
 	"cel.dev/cel-go/interpreter"
 )
 
-// regexFunctions are those that Envoy has beside the standard ones. With them a label of a metric is the part of a path that has few
-// values: re.capture(request.url_path, '/(v[0-9]+)/.*').
+// regexFunctions holds the regular expression functions that Envoy adds to the
+// CEL standard library. They let a metric label use only the low-cardinality
+// part of a path, for example re.capture(request.url_path, '/(v[0-9]+)/.*').
 var regexFunctions = map[string]func(re *regexp.Regexp, values []ref.Val) ref.Val{
-	// re.extract(text, expression, rewrite) is the rewrite with the groups of the first match: \1, and \0 for all of it.
+	// re.extract(text, expression, rewrite) returns rewrite with the groups of
+	// the first match substituted. \1 is the first group and \0 is the whole
+	// match.
 	"re.extract": func(re *regexp.Regexp, values []ref.Val) ref.Val {
 		rewrite, ok := values[len(values)-1].(types.String)
 		if len(values) != 3 || !ok {
@@ -25,11 +28,13 @@ var regexFunctions = map[string]func(re *regexp.Regexp, values []ref.Val) ref.Va
 			return expandRewrite(string(rewrite), re.NumSubexp(), group)
 		})
 	},
-	// re.capture(text, expression) is the first group of an expression that all of the text fits.
+	// re.capture(text, expression) returns the first group. The expression must
+	// match the whole text.
 	"re.capture": func(re *regexp.Regexp, values []ref.Val) ref.Val {
 		return withSubmatches(re, values, func(group func(int) string) ref.Val { return types.String(group(1)) })
 	},
-	// re.captureN(text, expression) are all groups, by name, or by number if they have none.
+	// re.captureN(text, expression) returns a map of all groups, keyed by name,
+	// or by number for unnamed groups.
 	"re.captureN": func(re *regexp.Regexp, values []ref.Val) ref.Val {
 		return withSubmatches(re, values, func(group func(int) string) ref.Val {
 			groups := map[string]string{}
@@ -44,7 +49,9 @@ var regexFunctions = map[string]func(re *regexp.Regexp, values []ref.Val) ref.Va
 	},
 }
 
-// matched is what result makes of the groups, or an error if the text does not match.
+// withSubmatches matches re against values[0] and returns the value that result
+// computes from the capture groups. It returns a CEL error if values[0] is not
+// a string or does not match.
 func withSubmatches(re *regexp.Regexp, values []ref.Val, result func(group func(int) string) ref.Val) ref.Val {
 	text, ok := values[0].(types.String)
 	if !ok {
@@ -55,7 +62,7 @@ func withSubmatches(re *regexp.Regexp, values []ref.Val, result func(group func(
 		return types.NewErr("%q does not match", re)
 	}
 	return result(func(i int) string {
-		if at[2*i] < 0 { // a group that took no part
+		if at[2*i] < 0 { // the group did not participate
 			return ""
 		}
 		return string(text[at[2*i]:at[2*i+1]])
@@ -81,7 +88,9 @@ func expandRewrite(rewrite string, groups int, group func(int) string) ref.Val {
 	}
 }
 
-// compileRegex compiles the second argument of a function. Of all but re.extract it has to fit all of the text, and to have a group.
+// compileRegex compiles the pattern argument of the named regex function. For
+// every function except re.extract, the pattern must contain a capture group
+// and is anchored to match the whole input.
 func compileRegex(function, expression string) (*regexp.Regexp, error) {
 	re, err := regexp.Compile(expression)
 	if err != nil || function == "re.extract" {
@@ -93,7 +102,9 @@ func compileRegex(function, expression string) (*regexp.Regexp, error) {
 	return regexp.Compile(`\A(?:` + expression + `)\z`)
 }
 
-// addRegexFunctions makes the functions known to a dispatcher. What it returns compiles constant expressions once.
+// addRegexFunctions registers regexFunctions with d. It returns the
+// optimizations that compile a constant pattern once instead of on every
+// evaluation.
 func addRegexFunctions(d interpreter.Dispatcher) (optimizations []*interpreter.RegexOptimization, err error) {
 	for name, apply := range regexFunctions {
 		err = d.Add(&functions.Overload{Operator: name, Function: func(values ...ref.Val) ref.Val {

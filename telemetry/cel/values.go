@@ -16,13 +16,16 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// finder is a map that computes what it is asked for. The types below are one each.
+// A mapSource provides the entries of a [lazyMap], and computes each value on
+// demand.
 type mapSource interface {
-	find(key string) ref.Val // nil: not there
-	keys() []string          // what comprehensions go through; as in Envoy there are none where names are fixed
+	find(key string) ref.Val // returns nil if key is absent
+	// keys returns the keys that comprehensions iterate over. As in Envoy, a
+	// map with a fixed set of attributes has none.
+	keys() []string
 }
 
-// mapping makes a CEL map of a finder.
+// A lazyMap adapts a [mapSource] to a CEL map.
 type lazyMap struct{ mapSource }
 
 func (m lazyMap) Find(key ref.Val) (ref.Val, bool) {
@@ -52,7 +55,8 @@ func (m lazyMap) Iterator() traits.Iterator {
 	return types.DefaultTypeAdapter.NativeToValue(m.keys()).(traits.Iterable).Iterator()
 }
 
-// whole is a map that %TYPED_CEL% prints with all that is in it.
+// A structConverter is a [mapSource] that can return its full contents as a
+// protobuf struct, so that %TYPED_CEL% can print them.
 type structConverter interface{ toStruct() *structpb.Struct }
 
 func (m lazyMap) ConvertToNative(t reflect.Type) (any, error) {
@@ -72,11 +76,13 @@ func (m lazyMap) ConvertToType(t ref.Type) ref.Val {
 	return types.NewErr("type conversion error from map to %s", t.TypeName())
 }
 
-func (m lazyMap) Equal(ref.Val) ref.Val { return types.False } // Envoy's maps of attributes are not compared either
+// Envoy does not compare attribute maps either.
+func (m lazyMap) Equal(ref.Val) ref.Val { return types.False }
 func (m lazyMap) Type() ref.Type        { return types.MapType }
 func (m lazyMap) Value() any            { return m }
 
-// group is request, response, …
+// An attributeMap is the [mapSource] for a CEL variable with a fixed set of
+// attributes, such as request or response.
 type attributeMap struct {
 	activation *activation
 	get        attributeFunc
@@ -89,7 +95,7 @@ func (g attributeMap) find(key string) ref.Val {
 
 func (g attributeMap) keys() []string { return nil }
 
-// headers is a header block.
+// A headerMap is the [mapSource] for a block of HTTP headers or trailers.
 type headerMap struct {
 	headers telemetry.Headers
 	get     func(name string) (string, bool)
@@ -120,13 +126,13 @@ func (h *headerMap) keys() []string {
 func (h *headerMap) toStruct() *structpb.Struct {
 	s := &structpb.Struct{Fields: map[string]*structpb.Value{}}
 	for _, name := range h.keys() {
-		v, _ := h.get(name) // it is one of them
+		v, _ := h.get(name) // name is known to be present
 		s.Fields[name] = structpb.NewStringValue(v)
 	}
 	return s
 }
 
-// metadataMap is an envoy.config.core.v3.Metadata.
+// A metadataMap is the [mapSource] for an envoy.config.core.v3.Metadata.
 type metadataMap struct {
 	record *telemetry.Record
 	source telemetry.MetadataSource
@@ -152,7 +158,8 @@ func (m metadataMap) toStruct() *structpb.Struct {
 	return s
 }
 
-// namespaces are the structs of a Metadata.
+// A namespaceMap is the [mapSource] for the filter_metadata field of a
+// Metadata, which maps each namespace to its struct.
 type namespaceMap metadataMap
 
 func (n namespaceMap) find(key string) ref.Val {
@@ -163,7 +170,8 @@ func (n namespaceMap) find(key string) ref.Val {
 	return types.DefaultTypeAdapter.NativeToValue(v)
 }
 
-// keys are those of the request's own metadata. Nobody goes through that of routes, clusters and endpoints.
+// keys returns the namespaces of the request's dynamic metadata. It returns nil
+// for route, cluster and endpoint metadata, which do not support iteration.
 func (n namespaceMap) keys() (all []string) {
 	if n.source == telemetry.MetadataRequest {
 		for name := range n.record.MetadataNamespaces {
@@ -181,7 +189,8 @@ func (n namespaceMap) toStruct() *structpb.Struct {
 	return s
 }
 
-// stateMap is the filter state: the peers as structs, anything else as bytes.
+// A filterStateMap is the [mapSource] for filter state. It exposes peer objects
+// as maps and all other objects as bytes.
 type filterStateMap struct{ record *telemetry.Record }
 
 func (s filterStateMap) find(key string) ref.Val {
@@ -200,7 +209,7 @@ func (s filterStateMap) find(key string) ref.Val {
 
 func (s filterStateMap) keys() []string { return nil }
 
-// peerMap is a workload.
+// A peerMap is the [mapSource] for the metadata of a peer workload.
 type peerMap struct{ peer *telemetry.Peer }
 
 func (m peerMap) find(key string) ref.Val {
@@ -221,7 +230,8 @@ func (m peerMap) keys() []string { return nil }
 
 func (m peerMap) toStruct() *structpb.Struct { return m.peer.Struct() }
 
-// labels are the labels of a workload, as far as they are known.
+// A labelMap is the [mapSource] for the labels of a peer workload. Only the
+// labels that can be derived from [telemetry.Peer] are present.
 type labelMap peerMap
 
 func (l labelMap) find(key string) ref.Val {
@@ -244,10 +254,12 @@ func (l labelMap) find(key string) ref.Val {
 
 func (l labelMap) keys() []string { return nil }
 
-// label is a label's value. Up to Istio 1.24 labels were key-value objects, and dashboards' expressions say labels['app'].value.
+// A labelValue is a CEL string that holds the value of a workload label and
+// also supports the field ".value". Up to Istio 1.24 labels were key-value
+// objects, so the expressions used for dashboards contain labels['app'].value.
 type labelValue struct{ types.String }
 
-// Get implements traits.Indexer, for ".value".
+// Get implements traits.Indexer to support the field ".value".
 func (l labelValue) Get(key ref.Val) ref.Val {
 	if key == types.String("value") {
 		return l.String
@@ -255,14 +267,16 @@ func (l labelValue) Get(key ref.Val) ref.Val {
 	return types.NewErr("no such key: %v", key)
 }
 
-// object is a map whose values are known, such as a message of which nobody asks more than its fields.
+// A staticMap is a [mapSource] with precomputed values. It represents a
+// protobuf message of which expressions only read fields.
 type staticMap map[string]ref.Val
 
 func (o staticMap) find(key string) ref.Val { return o[key] }
 
 func (o staticMap) keys() []string { return slices.Sorted(maps.Keys(o)) }
 
-// nodeObject is an envoy.config.core.v3.Node. A field that is not set has its type's zero value, as in a message.
+// nodeMap returns the CEL value of an envoy.config.core.v3.Node. As in a
+// protobuf message, an unset field has the zero value of its type.
 func nodeMap(n *corev3.Node) lazyMap {
 	a := types.DefaultTypeAdapter
 	return lazyMap{staticMap{

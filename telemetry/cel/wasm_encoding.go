@@ -12,10 +12,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// Raw returns the value at a path of attributes, such as "request", "headers", "host", in the form in which Envoy hands it to Wasm plugins: text as it is, numbers in
-// eight bytes with the lowest first, times and durations in nanoseconds, maps and lists as pairs. ok is false if there is none.
+// Raw returns the value at an attribute path, such as "request", "headers",
+// "host", in the encoding that Envoy uses for Wasm plugins. Strings are
+// unchanged, numbers are eight bytes in little-endian order, timestamps and
+// durations are nanoseconds, and maps and lists are encoded with [Pairs]. ok is
+// false if there is no value at path.
 func (e *Env) Raw(r *telemetry.Record, path ...string) (value []byte, ok bool) {
-	defer func() { // as in eval
+	defer func() { // cel-go may panic, as in eval
 		if recover() != nil {
 			value, ok = nil, false
 		}
@@ -66,15 +69,15 @@ func encodeForWasm(v ref.Val) ([]byte, bool) {
 		}
 		return []byte{0}, true
 	case types.Int:
-		return number(uint64(v)) //nolint:gosec // the same bits
+		return number(uint64(v)) // preserves the bit pattern
 	case types.Uint:
 		return number(uint64(v))
 	case types.Double:
 		return number(math.Float64bits(float64(v)))
 	case types.Duration:
-		return number(uint64(v.Duration)) //nolint:gosec // the same bits
+		return number(uint64(v.Duration)) // preserves the bit pattern
 	case types.Timestamp:
-		return number(uint64(v.UnixNano())) //nolint:gosec // the same bits
+		return number(uint64(v.UnixNano())) // preserves the bit pattern
 	case traits.Mapper:
 		var list [][2][]byte
 		for i := v.Iterator(); i.HasNext() == types.True; {
@@ -102,12 +105,17 @@ func encodeForWasm(v ref.Val) ([]byte, bool) {
 	return nil, false
 }
 
-// Pairs writes a list of pairs as Wasm plugins read it: how many there are, the lengths of all, then each with a zero behind it.
+// Pairs encodes key-value pairs in the format that Wasm plugins read: the
+// number of pairs, then the lengths of all keys and values, then each key and
+// value followed by a zero byte. The count and the lengths are 32-bit
+// little-endian integers.
 func Pairs(list [][2][]byte) []byte {
-	out := binary.LittleEndian.AppendUint32(nil, uint32(len(list))) //nolint:gosec // far fewer
+	out := binary.LittleEndian.AppendUint32(nil, uint32(len(list))) // the count is far below 2^32
 	for _, p := range list {
-		out = binary.LittleEndian.AppendUint32(out, uint32(len(p[0]))) //nolint:gosec // likewise
-		out = binary.LittleEndian.AppendUint32(out, uint32(len(p[1]))) //nolint:gosec // likewise
+		// The length is far below 2^32.
+		out = binary.LittleEndian.AppendUint32(out, uint32(len(p[0])))
+		// The length is far below 2^32.
+		out = binary.LittleEndian.AppendUint32(out, uint32(len(p[1])))
 	}
 	for _, p := range list {
 		out = append(append(out, p[0]...), 0)

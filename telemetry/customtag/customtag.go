@@ -1,5 +1,6 @@
-// Package customtag makes the tags of spans and log entries that the configuration asks for (envoy.type.tracing.v3.CustomTag): text
-// that is fixed, of the environment, a request header, dynamic or static metadata, or a format.
+// Package customtag computes the custom tags of spans and access log entries
+// (envoy.type.tracing.v3.CustomTag). A tag's value is a literal, an environment
+// variable, a request header, dynamic or static metadata, or a format string.
 package customtag
 
 import (
@@ -16,16 +17,20 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/format"
 )
 
-// Tag is a compiled tag. It is immutable.
+// A Tag is a compiled custom tag. It is immutable.
 type Tag struct {
 	Name string
-	// Type is what an exporter that knows types makes of the value.
+	// Type is the type to which the value is converted by exporters that
+	// support typed attributes.
 	Type tracingv3.CustomTag_ValueType
-	// Value is the tag's text for a request; ok is false when the tag is left out.
+	// Value returns the tag's value for a record. ok is false if the tag should
+	// be omitted.
 	Value func(*telemetry.Record) (v string, ok bool)
 }
 
-// Compile translates a list. report gets, by name, what is not honoured; the error names a tag that is wrong.
+// Compile compiles a list of custom tags. It skips each tag of an unsupported
+// type and calls report with a printf-style message that names the tag. If a
+// tag is invalid, Compile returns an error that names it.
 func Compile(list []*tracingv3.CustomTag, o format.Options, report func(string, ...any)) ([]Tag, error) {
 	var out []Tag
 	for _, c := range list {
@@ -60,7 +65,7 @@ func compileTag(c *tracingv3.CustomTag, o format.Options) (func(*telemetry.Recor
 	case *tracingv3.CustomTag_RequestHeader:
 		return compileHeaderTag(c.GetRequestHeader()), nil
 	case *tracingv3.CustomTag_Value:
-		o.OmitEmpty = true // as Envoy does, for spans and logs
+		o.OmitEmpty = true // as in Envoy, for spans and logs
 		f, err := format.Compile(c.GetValue(), o)
 		if err != nil {
 			return nil, err
@@ -75,8 +80,10 @@ func compileTag(c *tracingv3.CustomTag, o format.Options) (func(*telemetry.Recor
 	return nil, nil
 }
 
-// headerTag is the value of the header's first line, as in Envoy: other lines are other values. The default is for a header that is
-// missing; one that is empty makes no tag.
+// compileHeaderTag returns a function that reads a tag's value from a request
+// header. As in Envoy, only the first value of a repeated header is used. The
+// default value applies if the header is missing. An empty header produces no
+// tag.
 func compileHeaderTag(c *tracingv3.CustomTag_Header) func(*telemetry.Record) (string, bool) {
 	name, fallback := strings.ToLower(c.GetName()), c.GetDefaultValue()
 	return func(r *telemetry.Record) (v string, ok bool) {
@@ -86,7 +93,8 @@ func compileHeaderTag(c *tracingv3.CustomTag_Header) func(*telemetry.Record) (st
 		if !ok {
 			return fallback, fallback != ""
 		}
-		if lines, iterable := r.RequestHeaders.(telemetry.HeaderLines); iterable && strings.Contains(v, ",") { // perhaps of lines that were joined
+		// v may be several joined values.
+		if lines, iterable := r.RequestHeaders.(telemetry.HeaderLines); iterable && strings.Contains(v, ",") {
 			for n, line := range lines.Lines {
 				if n == name {
 					v = line
@@ -119,7 +127,9 @@ func compileMetadataTag(c *tracingv3.CustomTag_Metadata) (func(*telemetry.Record
 	fallback := c.GetDefaultValue()
 	return func(r *telemetry.Record) (string, bool) {
 		if source == telemetry.MetadataCluster && r.UpstreamHost == "" {
-			return fallback, fallback != "" // without an endpoint there is no cluster yet, as in Envoy
+			// As in Envoy, there is no cluster metadata until an endpoint has
+			// been selected.
+			return fallback, fallback != ""
 		}
 		if v, ok := formatMetadataValue(r.MetadataValue(source, namespace, path)); ok {
 			return v, true
@@ -128,8 +138,10 @@ func compileMetadataTag(c *tracingv3.CustomTag_Metadata) (func(*telemetry.Record
 	}, nil
 }
 
-// valueText is a metadata value as a tag: text as it is, numbers with six digits as Envoy prints them, lists and objects as JSON,
-// with the members of objects in order.
+// formatMetadataValue formats a metadata value as a tag value. Strings are
+// unchanged, numbers have six significant digits as in Envoy, and lists and
+// objects are JSON with sorted keys. It returns false for a missing or null
+// value.
 func formatMetadataValue(v *structpb.Value) (string, bool) {
 	switch k := v.GetKind().(type) {
 	case nil, *structpb.Value_NullValue:
@@ -142,11 +154,12 @@ func formatMetadataValue(v *structpb.Value) (string, bool) {
 		return strconv.FormatFloat(k.NumberValue, 'g', 6, 64), true
 	}
 	var b strings.Builder
-	e := json.NewEncoder(&b) // protojson puts in spaces at random
+	e := json.NewEncoder(&b) // protojson inserts random spaces
 	e.SetEscapeHTML(false)
 	err := e.Encode(v.AsInterface())
 	return angleBracketEscaper.Replace(strings.TrimSuffix(b.String(), "\n")), err == nil
 }
 
-// escapes are those of protobuf's JSON: of what HTML gives a meaning to, all but "&".
+// angleBracketEscaper escapes "<" and ">" as protobuf's JSON encoder does. That
+// encoder leaves "&", the other special character in HTML, unescaped.
 var angleBracketEscaper = strings.NewReplacer("<", `\u003c`, ">", `\u003e`)

@@ -1,6 +1,9 @@
-// Package delivery brings spans and log entries to collectors. A [Queue] takes them from requests without waiting, and sends them in batches; a [Sender] sends a batch
-// again that a collector does not take now; [Losses] is what the proxy's log says about it.
+// Package delivery sends spans and log entries to collectors. A [Queue] accepts
+// items from requests without blocking and sends them in batches. A [Sender]
+// retries a batch that the collector cannot accept yet. [Losses] writes
+// delivery problems to the proxy's log.
 //
-// A collector that restarts gets what came meanwhile. What does not fit into the queue is lost, and so is what waited for longer than
-// [Keep]; both are counted.
+// A collector that restarts receives the items that were queued in the
+// meantime. Items that do not fit in the queue or have waited longer than
+// [Keep] are lost, and both kinds of loss are counted.
 package delivery

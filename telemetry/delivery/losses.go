@@ -5,24 +5,33 @@ import (
 	"time"
 )
 
-// Quiet is how long the log says nothing more of what goes on as it did. A minute is what a person who follows a log during an outage
-// can read, and finds later.
+// Quiet is the minimum interval between repeated log messages about the same
+// delivery problem. One message per minute is readable during an outage and
+// easy to find afterward.
 const Quiet = time.Minute
 
-// Losses tells the log how one collector fares: when it does not take what it is sent, when something is lost, every minute for as long as
-// that goes on, and when it is over. It belongs to the queue's goroutine.
+// Losses logs the delivery problems of one collector. It logs when a batch has
+// to be retried, when items are lost, once per [Quiet] interval while losses
+// continue, and when the collector recovers. It is not safe for concurrent use;
+// only the queue's goroutine calls its methods.
 type Losses struct {
-	Log   *slog.Logger // names the collector
-	What  string       // is sent, in the plural: "spans"
-	Where string       // "the trace collector"
+	// Log is the destination of the messages. Its attributes should identify
+	// the collector.
+	Log *slog.Logger
+	// What names the items in messages, in the plural, for example "spans".
+	What string
+	// Where names the collector in messages, for example "the trace collector".
+	Where string
 
-	lastRetryLog, lastLossLog, lastWarningLog time.Time // when the last line of each kind was written
-	failing                                   bool      // a warning was written, and the end was not
-	lostCount                                 uint64    // since the last warning
+	lastRetryLog, lastLossLog, lastWarningLog time.Time // when each kind of message was last logged
+	failing                                   bool      // warning logged, recovery not yet logged
+	lostCount                                 uint64    // items lost since the last warning
 	lastErr                                   error
 }
 
-// Waits is told that a batch has to be sent again.
+// Waits records that a batch has to be retried because of err. It logs a
+// warning unless the problem has already been reported or the last such warning
+// is less than [Quiet] old.
 func (l *Losses) Waits(err error) {
 	if now := time.Now(); !l.failing && now.Sub(l.lastRetryLog) >= Quiet {
 		l.Log.Warn("failed to send "+l.What+" to "+l.Where+"; retrying", "error", err)
@@ -30,7 +39,10 @@ func (l *Losses) Waits(err error) {
 	}
 }
 
-// Add is told that n are lost. n may be 0, and why the warning of a collector that has taken everything ([Rejected]).
+// Add records that n items were lost because of err. [Losses.Tell] or
+// [Losses.End] logs the loss later. If n is 0 and err is non-nil, err is a
+// warning from a collector that accepted every item (see [Rejected]), and Add
+// logs it at most once per [Quiet] interval.
 func (l *Losses) Add(n uint64, err error) {
 	if n > 0 {
 		l.lostCount, l.lastErr = l.lostCount+n, err
@@ -40,7 +52,10 @@ func (l *Losses) Add(n uint64, err error) {
 	}
 }
 
-// Tell writes what is due. taken: the collector has just taken a batch.
+// Tell logs the recorded losses if the last loss message is at least [Quiet]
+// old. accepted reports whether the collector has just accepted a batch. If so,
+// and no losses are pending, Tell logs that the collector has recovered from a
+// previously logged problem.
 func (l *Losses) Tell(accepted bool) {
 	switch {
 	case l.lostCount > 0 && time.Since(l.lastLossLog) >= Quiet:
@@ -51,7 +66,8 @@ func (l *Losses) Tell(accepted bool) {
 	}
 }
 
-// End tells at once what has been lost since the last line. It is for a queue that ends; there may be more to tell.
+// End immediately logs the items lost since the last message, if any. A queue
+// calls it before its goroutine exits. l remains usable afterward.
 func (l *Losses) End() {
 	if l.lostCount > 0 {
 		l.Log.Warn("dropped "+l.What+" that could not be delivered to "+l.Where, "error", l.lastErr,

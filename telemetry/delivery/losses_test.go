@@ -10,7 +10,9 @@ import (
 	"time"
 )
 
-// The log tells at once that spans wait, and that some are lost; then once a minute, and when it is over.
+// TestLossesAreLogged verifies that the first retry and the first loss are
+// logged immediately, continuing losses once per minute, and the recovery when
+// it happens.
 func TestLossesAreLogged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
@@ -51,13 +53,13 @@ func TestLossesAreLogged(t *testing.T) {
 		waits(0, wait)
 		waits(time.Second, "")
 		after(time.Second, 0, nil, again)
-		waits(time.Second, "") // it was said a moment ago
+		waits(time.Second, "") // logged less than a minute ago
 		after(time.Second, 0, nil, "")
 		after(0, 10, down, lost+"10")
 		after(time.Second, 10, down, "")
 		after(30*time.Second, 5, full, "")
 		after(29*time.Second, 1, down, lost+"16")
-		waits(time.Minute, "") // that is known
+		waits(time.Minute, "") // the problem is already reported
 		after(time.Second, 0, nil, again)
 		after(time.Second, 0, nil, "")
 		after(time.Minute, 3, down, lost+"3")
@@ -67,7 +69,7 @@ func TestLossesAreLogged(t *testing.T) {
 		l.End()
 		expectLog("")
 
-		// A collector that takes everything may have something to say.
+		// A collector may accept all items and still return a warning.
 		const warning = `level=WARN msg="the trace collector accepted spans with a warning" warning="use v2"`
 		after(time.Minute, 0, &Rejected{Why: "use v2"}, warning+"\n"+again)
 		after(time.Second, 0, &Rejected{Why: "use v2"}, "")

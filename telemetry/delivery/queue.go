@@ -9,42 +9,64 @@ import (
 	"time"
 )
 
-// Load is a number of spans or log entries, and the memory that they take.
+// A Load is a number of spans or log entries together with their total size in
+// bytes.
 type Load struct{ Items, Bytes int }
 
 func (l *Load) add(items, bytes int) { l.Items, l.Bytes = l.Items+items, l.Bytes+bytes }
 
 func (l Load) reaches(limit Load) bool { return l.Items >= limit.Items || l.Bytes >= limit.Bytes }
 
-// QueueOptions configure a [Queue].
+// QueueOptions configures a [Queue].
 type QueueOptions[T any] struct {
-	// Send makes one attempt to hand a batch over, and Close ends the connection, which the next Send makes again. One goroutine calls them.
+	// Send makes one attempt to deliver a batch. Close closes the connection to
+	// the collector, and the next Send must reopen it. Both are called from a
+	// single goroutine.
 	Send  func(ctx context.Context, batch []T) error
 	Close func()
-	Size  func(T) int // in bytes
+	Size  func(T) int // returns an item's size in bytes
 
-	Buffer  Load          // waits at most, or is being sent; more is dropped
-	Batch   Load          // is sent at once
-	Message Load          // is sent together at most, give or take one item
-	Flush   time.Duration // after which less than a batch is sent
-	Idle    time.Duration // after which a connection that nobody needs is closed
-	Timeout time.Duration // of one attempt
-	Keep    time.Duration // how long something waits for a collector that does not take it; 0: [Keep]
+	// Buffer limits the items that are queued or being sent. Further items are
+	// dropped.
+	Buffer Load
+	// Batch is the amount of queued items that triggers sending without waiting
+	// for Flush.
+	Batch Load
+	// Message limits the items passed to one call of Send. The byte limit may
+	// be exceeded by one item.
+	Message Load
+	// Flush is the interval at which queued items are sent even if there are
+	// fewer than Batch. It must be positive.
+	Flush time.Duration
+	// Idle is how long the connection stays open while there is nothing to
+	// send.
+	Idle time.Duration
+	// Timeout is the time limit for one attempt to send a batch.
+	Timeout time.Duration
+	// Keep is how long items are retried while the collector does not accept
+	// them. If it is zero, the constant [Keep] is used.
+	Keep time.Duration
 
-	Counts *Counts // nil: nobody counts
-	Losses Losses  // the words for the log
+	// Counts receives the queue's delivery counters. It may be nil.
+	Counts *Counts
+	// Losses logs the queue's delivery problems. Its Log field must not be nil.
+	Losses Losses
 }
 
-// Counts tell what became of all that was put into queues.
+// Counts counts the items put into one or more queues, by delivery outcome.
 type Counts struct {
-	Sent     atomic.Uint64
-	Dropped  atomic.Uint64 // never sent: too much was waiting
-	Failed   atomic.Uint64 // sent, and not taken
-	Rejected atomic.Uint64 // of these, what a collector rejected of batches that it took otherwise
+	Sent    atomic.Uint64
+	Dropped atomic.Uint64 // never sent because the queue was full
+	Failed  atomic.Uint64 // sent but not accepted
+	// Rejected is the part of Failed that a collector rejected from batches
+	// that it otherwise accepted.
+	Rejected atomic.Uint64
 }
 
-// Queue takes spans or log entries from requests without waiting, and sends them to one collector. A goroutine does that, which is only there while something comes.
-// What the collector cannot take now stays in the queue, and is sent again.
+// A Queue accepts spans or log entries from requests without blocking and sends
+// them to one collector in batches. The sending goroutine is started on demand
+// and exits when the queue is idle. Items that the collector cannot accept yet
+// stay in the queue and are retried. A Queue is safe for concurrent use.
 type Queue[T any] struct {
 	opts   QueueOptions[T]
 	sender Sender
@@ -52,14 +74,14 @@ type Queue[T any] struct {
 
 	mu              sync.Mutex
 	pending         []queuedItem[T]
-	spare           []queuedItem[T] // has room for what comes next
-	pendingLoad     Load            // in waiting
-	totalLoad       Load            // what waits, and what is being sent
-	unreportedDrops uint64          // what found no place, and Losses does not know of yet
+	spare           []queuedItem[T] // reusable storage for the next pending
+	pendingLoad     Load            // the items in pending
+	totalLoad       Load            // the items pending or being sent
+	unreportedDrops uint64          // drops not yet passed to Losses
 	running         bool
 	closed          bool
-	cancelSend      context.CancelFunc // ends what is being sent
-	done            chan struct{}      // of the goroutine that runs
+	cancelSend      context.CancelFunc // aborts the send in progress
+	done            chan struct{}      // closed when the goroutine exits
 }
 
 type queuedItem[T any] struct {
@@ -78,7 +100,8 @@ func NewQueue[T any](o QueueOptions[T]) *Queue[T] {
 	return q
 }
 
-// Put takes an item over, or drops and counts it. It never waits.
+// Put adds item to the queue and takes ownership of it. If the queue is full or
+// stopped, the item is dropped and counted. Put never blocks.
 func (q *Queue[T]) Put(item T) {
 	size := q.opts.Size(item)
 	q.mu.Lock()
@@ -104,7 +127,7 @@ func (q *Queue[T]) Put(item T) {
 func (q *Queue[T]) requestFlush() {
 	select {
 	case q.wake <- struct{}{}:
-	default: // it is awake
+	default: // a flush is already requested
 	}
 }
 
@@ -133,7 +156,9 @@ func (q *Queue[T]) sendLoop(ctx context.Context, done chan struct{}) {
 	}
 }
 
-// take returns what waits. It is held until release.
+// takePending removes and returns the pending items, and reports whether the
+// queue has been stopped. The items count against the buffer limit until
+// release is called.
 func (q *Queue[T]) takePending() (list []queuedItem[T], closed bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -142,7 +167,8 @@ func (q *Queue[T]) takePending() (list []queuedItem[T], closed bool) {
 	return list, q.closed
 }
 
-// release makes room for what is not held any more, and returns how much found none since the last time.
+// release frees the buffer space of the items in sent. It returns the number of
+// items dropped since the previous call.
 func (q *Queue[T]) release(sent Load) (dropped uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -151,7 +177,8 @@ func (q *Queue[T]) release(sent Load) (dropped uint64) {
 	return dropped
 }
 
-// ended tells the goroutine to end, unless something came while it closed the connection.
+// stopIfEmpty marks the sending goroutine as stopped and returns true, unless
+// new items arrived while the goroutine was closing the connection.
 func (q *Queue[T]) stopIfEmpty() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -164,7 +191,8 @@ func (q *Queue[T]) stopIfEmpty() bool {
 
 var errCollectorTooSlow = errors.New("the queue is full because the collector is not keeping up")
 
-// sendAll sends a list in messages that are not too large.
+// sendAll sends list to the collector in batches no larger than
+// QueueOptions.Message, and counts and logs the outcome of each batch.
 func (q *Queue[T]) sendAll(ctx context.Context, list []queuedItem[T]) {
 	all := list
 	var batch []T
@@ -179,7 +207,9 @@ func (q *Queue[T]) sendAll(ctx context.Context, list []queuedItem[T]) {
 			batch = append(batch, w.item)
 		}
 		newest := list[len(batch)-1].enqueuedAt
-		clear(list[:len(batch)]) // so that memory is free as soon as it counts as free
+		// Drop the references, so that the memory can be freed as soon as it is
+		// accounted as free.
+		clear(list[:len(batch)])
 		list = list[len(batch):]
 
 		err := q.sender.Send(ctx, newest, func(ctx context.Context) error { return q.opts.Send(ctx, batch) })
@@ -205,7 +235,9 @@ func (q *Queue[T]) sendAll(ctx context.Context, list []queuedItem[T]) {
 	q.mu.Unlock()
 }
 
-// waits is told of each attempt that failed and is to be repeated. Meanwhile the queue may be full.
+// onRetry is called after each failed attempt that will be retried. It logs the
+// failure, and any items that were dropped because the queue filled up in the
+// meantime.
 func (q *Queue[T]) onRetry(err error) {
 	q.opts.Losses.Waits(err)
 	if dropped := q.release(Load{}); dropped > 0 {
@@ -214,7 +246,9 @@ func (q *Queue[T]) onRetry(err error) {
 	q.opts.Losses.Tell(false)
 }
 
-// Stop sends what waits and ends the goroutine. When ctx ends, what is being sent is given up.
+// Stop sends the queued items and waits for the sending goroutine to exit. If
+// ctx is done first, the remaining sends are canceled. Items that are put after
+// Stop are dropped and counted.
 func (q *Queue[T]) Stop(ctx context.Context) {
 	q.mu.Lock()
 	q.closed = true
@@ -225,7 +259,9 @@ func (q *Queue[T]) Stop(ctx context.Context) {
 	}
 	defer quit()
 	for {
-		q.requestFlush() // it takes what waits first, and looks again
+		// The goroutine sends the pending items first, and exits on a later
+		// wakeup.
+		q.requestFlush()
 		select {
 		case <-done:
 			return

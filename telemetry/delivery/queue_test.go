@@ -13,14 +13,15 @@ import (
 	"time"
 )
 
-// counted is what became of a queue's items.
+// A countsSnapshot is a comparable copy of the values in a Counts.
 type countsSnapshot struct{ sent, dropped, failed, rejected uint64 }
 
 func snapshotCounts(c *Counts) countsSnapshot {
 	return countsSnapshot{c.Sent.Load(), c.Dropped.Load(), c.Failed.Load(), c.Rejected.Load()}
 }
 
-// texts is a queue of texts, whose collector answers as it is told to.
+// newStringQueue returns a queue of strings with the given limits, which
+// delivers batches by calling send.
 func newStringQueue(
 	buffer, batch, message Load, counts *Counts, log *bytes.Buffer, send func(context.Context, []string) error,
 ) *Queue[string] {
@@ -32,7 +33,9 @@ func newStringQueue(
 	})
 }
 
-// An item counts against the buffer until it has left, whatever became of it: so a buffer for one does for any number of them, one after the other.
+// TestBufferIsReleasedForEveryOutcome verifies that an item frees its buffer
+// space however its delivery ends, so that a buffer for one item can pass any
+// number of items in sequence.
 func TestBufferIsReleasedForEveryOutcome(t *testing.T) {
 	for name, c := range map[string]struct {
 		sendErr error
@@ -65,7 +68,9 @@ func TestBufferIsReleasedForEveryOutcome(t *testing.T) {
 	}
 }
 
-// While a collector takes its time the batches grow, up to a bound, be it of items or of bytes. What does not fit into the buffer is lost, and the log says so once.
+// TestSlowCollectorGetsLargerBatches verifies that batches grow up to the item
+// or byte limit while the collector is slow. Items that do not fit in the
+// buffer are dropped, and the loss is logged once.
 func TestSlowCollectorGetsLargerBatches(t *testing.T) {
 	for name, c := range map[string]struct {
 		text    string
@@ -108,7 +113,8 @@ func TestSlowCollectorGetsLargerBatches(t *testing.T) {
 	}
 }
 
-// A queue that nothing comes to has no goroutine and no connection, and takes what comes later.
+// TestIdleQueueStopsAndRestarts verifies that an idle queue closes its
+// connection and stops its goroutine, and still delivers later items.
 func TestIdleQueueStopsAndRestarts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		closed, sent := 0, 0

@@ -8,32 +8,44 @@ import (
 	"time"
 )
 
-// When a batch is sent again. A collector's restart behind a Service takes a second or two, so the first attempts follow soon.
+// Retry timing. The pause between attempts starts at FirstPause and doubles up
+// to LongestPause, with jitter. The first retries are quick because a collector
+// behind a Service restarts in a second or two.
 const (
 	FirstPause   = 250 * time.Millisecond
 	LongestPause = 2 * time.Second
 
-	// Keep is how long a batch waits for its collector: as long as in the OpenTelemetry collector's own exporters. A pod that moves to another
-	// node, and pulls its image there, takes less. What lasts longer is an outage, in which the newest is worth more than the oldest.
+	// Keep is the default time for which a batch is retried. It matches the
+	// OpenTelemetry Collector's own exporters, and exceeds the time that a pod
+	// needs to move to another node and pull its image. A longer interruption
+	// is an outage, during which new data is worth more than old data.
 	Keep = 5 * time.Minute
 
-	// LongestTimeout bounds how long a collector that was too slow before may take for an answer.
+	// LongestTimeout is the limit to which the per-attempt timeout grows for a
+	// collector that keeps timing out.
 	LongestTimeout = time.Minute
 )
 
-// Later is an error after which the same batch may be taken: the collector is not there, or busy.
+// Later is a retryable delivery error. It means that the collector is
+// unreachable or busy and may accept the same batch later.
 type Later struct {
-	Err   error
-	After time.Duration // how long the collector wants to be left alone; 0 if it does not say
+	Err error
+	// After is the retry delay that the collector requested, or 0 if it
+	// requested none.
+	After time.Duration
 }
 
 func (l *Later) Error() string { return l.Err.Error() }
 func (l *Later) Unwrap() error { return l.Err }
 
-// Rejected says that a collector has taken a batch, but not all that is in it (partial_success in OTLP). Sending that again would not help.
+// Rejected is the error for a batch that the collector accepted only in part
+// (partial_success in OTLP). The batch is not retried, because the result would
+// be the same.
 type Rejected struct {
-	Items int    // 0: it took everything, and had something to say
-	Why   string // in the collector's words
+	// Items is the number of rejected items. It is 0 if the collector accepted
+	// all items but returned a warning.
+	Items int
+	Why   string // the collector's message
 }
 
 func (r *Rejected) Error() string {
@@ -43,17 +55,27 @@ func (r *Rejected) Error() string {
 	return fmt.Sprintf("the collector rejected %d items in a batch: %s", r.Items, r.Why)
 }
 
-// Sender sends the batches of one queue, one after the other. It belongs to the queue's goroutine.
+// A Sender sends the batches of one queue sequentially and retries them on
+// temporary failures. It is not safe for concurrent use.
 type Sender struct {
-	Timeout time.Duration // of one attempt
-	Keep    time.Duration // 0: [Keep]
-	Waits   func(error)   // is told of each attempt after which the batch waits for another; may be nil
+	Timeout time.Duration // time limit for one attempt
+	// Keep is how long a batch is retried. If it is zero, the constant [Keep]
+	// is used.
+	Keep time.Duration
+	// Waits, if non-nil, is called with the error of each attempt after which
+	// the batch waits for a retry.
+	Waits func(error)
 
-	currentTimeout time.Duration // the timeout in force; 0: Timeout
+	currentTimeout time.Duration // 0 means Timeout
 }
 
-// Send calls attempt until the collector takes the batch or refuses it, ctx ends, or the batch is too old. since is when the newest of the
-// batch came. There is one attempt however old it is. The error is that of the last attempt.
+// Send calls attempt until it succeeds or fails permanently, ctx is done, or
+// the batch is older than s.Keep. An attempt is retried if it times out or
+// returns a [Later] error. since is the time at which the newest item in the
+// batch was queued.
+//
+// Send always makes at least one attempt, however old the batch is. It returns
+// the error of the last attempt.
 func (s *Sender) Send(ctx context.Context, since time.Time, attempt func(context.Context) error) error {
 	keep := s.Keep
 	if keep == 0 {
@@ -70,7 +92,9 @@ func (s *Sender) Send(ctx context.Context, since time.Time, attempt func(context
 			s.Waits(err)
 		}
 		select {
-		case <-time.After(min(wait, left)): // a collector that wants to be left alone for longer is, and this batch is lost
+		case <-time.After(min(wait, left)):
+			// If the collector requested a delay beyond the batch's deadline,
+			// no further attempt is made and the batch is lost.
 		case <-ctx.Done():
 			return err
 		}
@@ -80,8 +104,13 @@ func (s *Sender) Send(ctx context.Context, since time.Time, attempt func(context
 	}
 }
 
-// try makes one attempt. A collector that did not answer in time may have the batch all the same. If it is merely slow, it would get each
-// batch over and over: so it has twice the time for the next answer, until it is quick again.
+// attemptOnce calls attempt with the current timeout, and returns a [Later]
+// error if the call times out.
+//
+// A collector that timed out may still have received the batch, so one that is
+// merely slow would receive every batch repeatedly. To avoid that, the timeout
+// doubles after each timeout and is reset once the collector responds quickly
+// again.
 func (s *Sender) attemptOnce(ctx context.Context, attempt func(context.Context) error) error {
 	if s.currentTimeout == 0 {
 		s.currentTimeout = s.Timeout

@@ -10,11 +10,12 @@ import (
 
 var errBusy = errors.New("busy")
 
-// collector answers what it is told to, and notes when it was asked.
+// A scriptedCollector records the time of each export attempt and returns the
+// result of respond.
 type scriptedCollector struct {
 	start        time.Time
 	attemptTimes []time.Duration
-	respond      func(ctx context.Context, n int) error // n counts from 1
+	respond      func(ctx context.Context, n int) error // n is the attempt number, from 1
 }
 
 func (c *scriptedCollector) export(ctx context.Context) error {
@@ -22,7 +23,8 @@ func (c *scriptedCollector) export(ctx context.Context) error {
 	return c.respond(ctx, len(c.attemptTimes))
 }
 
-// run sends one batch, which came when the test began, by a clock that takes no time.
+// sendOneBatch sends one new batch with s under a fake clock. respond provides
+// the result of each attempt, and check receives the outcome.
 func sendOneBatch(
 	t *testing.T, s *Sender, respond func(context.Context, int) error,
 	check func(t *testing.T, c *scriptedCollector, err error),
@@ -34,7 +36,8 @@ func sendOneBatch(
 	})
 }
 
-// A collector that is away for most of Keep gets the batch within seconds after its return.
+// TestBatchWaitsForCollector verifies that a collector that is down for most of
+// Keep receives the batch within seconds of recovering.
 func TestBatchWaitsForCollector(t *testing.T) {
 	const downtime = 4 * time.Minute
 	waited := 0
@@ -64,7 +67,8 @@ func TestBatchWaitsForCollector(t *testing.T) {
 	})
 }
 
-// A batch that is too old is given up; what waited behind it that long is tried once.
+// TestExpiredBatchIsAbandoned verifies that retries stop after Keep, and that a
+// batch that has already expired in the queue gets exactly one attempt.
 func TestExpiredBatchIsAbandoned(t *testing.T) {
 	busy := func(context.Context, int) error { return &Later{Err: errBusy} }
 	sendOneBatch(t, &Sender{Timeout: time.Second}, busy, func(t *testing.T, c *scriptedCollector, err error) {
@@ -79,7 +83,9 @@ func TestExpiredBatchIsAbandoned(t *testing.T) {
 	})
 }
 
-// A collector that says when it has room is asked then, and not before. If that is too late for the batch, it is not asked again.
+// TestSenderRespectsRetryAfter verifies that the retry happens exactly after
+// the delay that the collector requested, and not at all if the batch expires
+// first.
 func TestSenderRespectsRetryAfter(t *testing.T) {
 	for after, attempts := range map[time.Duration]int{time.Minute: 2, time.Hour: 1} {
 		sendOneBatch(t, &Sender{Timeout: time.Second}, func(_ context.Context, n int) error {
@@ -96,7 +102,8 @@ func TestSenderRespectsRetryAfter(t *testing.T) {
 	}
 }
 
-// What is refused for good, or taken in part, is not sent again.
+// TestPermanentErrorIsNotRetried verifies that a batch is not sent again after
+// a permanent error or a partial success.
 func TestPermanentErrorIsNotRetried(t *testing.T) {
 	for _, response := range []error{errBusy, &Rejected{Items: 1, Why: "too old"}} {
 		sendOneBatch(t, &Sender{Timeout: time.Second}, func(context.Context, int) error { return response },
@@ -108,7 +115,9 @@ func TestPermanentErrorIsNotRetried(t *testing.T) {
 	}
 }
 
-// A collector that takes six seconds for each batch, where it should take five, gets one batch twice and the others once.
+// TestTimeoutGrowsForSlowCollector verifies that a collector that needs six
+// seconds per batch, with a timeout of five, receives the first batch twice and
+// the others once.
 func TestTimeoutGrowsForSlowCollector(t *testing.T) {
 	s := &Sender{Timeout: 5 * time.Second}
 	slow := func(ctx context.Context, _ int) error {
@@ -129,7 +138,8 @@ func TestTimeoutGrowsForSlowCollector(t *testing.T) {
 	})
 }
 
-// Whoever gives up does so at once, during a pause and during an attempt.
+// TestSendReturnsWhenContextEnds verifies that Send returns as soon as its
+// context is done, both during a pause and during an attempt.
 func TestSendReturnsWhenContextEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, response := range []time.Duration{0, time.Hour} {

@@ -1,77 +1,80 @@
 package failures
 
-// Cause is the kind of a failure. Its text, such as "no_endpoints", is the same in logs, metrics, JSON and docs/guides/troubleshooting.md.
+// A Cause is the kind of a failure. Its name, such as "no_endpoints", is the
+// same in logs, metrics, JSON and docs/guides/troubleshooting.md.
 type Cause uint8
 
-// The causes, in the order in which a request meets them.
+// The causes, in the order of the stages that a request passes through.
 const (
-	// Unknown is for what has no cause of its own; Failure.Said has Envoy's response code details.
+	// Unknown is used for a failure that fits no other cause. Failure.Said then
+	// holds Envoy's response code details.
 	Unknown Cause = iota
 
-	// What came from the client.
+	// Failures while receiving the request.
 
-	BadRequest     // it broke the rules of its protocol
-	SlowClient     // it did not come whole in time
-	ServerFirst    // it waits for the server to speak first, on a port of HTTP
-	UpgradeRefused // it asks for a protocol that the route does not allow
-	Overload       // the proxy has no memory left for it
+	BadRequest     // the request violates its protocol
+	SlowClient     // the request did not arrive in time
+	ServerFirst    // server-first protocol on an HTTP port
+	UpgradeRefused // the route does not allow the upgrade
+	Overload       // the proxy is out of memory
 
-	// What filters say.
+	// Failures in filters.
 
-	TokenRefused         // a JWT is expired, or not good for another reason
-	TokenKeysMissing     // the keys that JWTs are verified with could not be fetched
-	AuthorizationService // external authorization gave no answer that can be obeyed
-	AuthorizationLimit   // the body is longer than what external authorization takes
-	RateLimited          // there were too many requests
-	RateLimitService     // the rate limit service gave no answer
-	FaultInjected        // a VirtualService wants it to fail
+	TokenRefused         // the JWT is expired or invalid
+	TokenKeysMissing     // the JWKS could not be fetched
+	AuthorizationService // no usable response from ext_authz
+	AuthorizationLimit   // the body is too large for ext_authz
+	RateLimited          // a rate limit was exceeded
+	RateLimitService     // the rate limit service did not respond
+	FaultInjected        // a VirtualService injected a fault
 
-	// Where it was to go.
+	// Failures while selecting a route and an endpoint.
 
-	NoService        // nothing is configured for the address and port
-	RefusedConfig    // a part of the configuration cannot be honoured
-	NoRoute          // no rule is for its path
-	NoMatch          // a rule is, but not for its method, headers or query parameters
-	ConfiguredAnswer // the rule that matches answers itself
-	NoDestination    // the rule leads to a Service, port or subset that is not there
+	NoService        // no service at the address and port
+	RefusedConfig    // invalid or unsupported configuration
+	NoRoute          // no route rule matches the path
+	NoMatch          // method, headers or query do not match
+	ConfiguredAnswer // a rule or filter responded directly
+	NoDestination    // Service, port or subset does not exist
 	NoEndpoints      // the Service has no ready pod
-	EmptySubset      // the subset has none
-	EndpointsEjected // outlier detection has taken all of them out
-	Dropped          // a share of the requests is refused on purpose
-	CircuitBreaker   // a limit of a connection pool is reached
+	EmptySubset      // the subset has no ready pod
+	EndpointsEjected // outlier detection ejected all endpoints
+	Dropped          // dropped on purpose (drop_overload)
+	CircuitBreaker   // a connection pool limit was reached
 
-	// The way to the endpoint.
+	// Failures while connecting to the endpoint.
 
-	NameNotFound        // DNS does not know the endpoint's name
-	PortClosed          // nothing has ever listened on the targetPort
-	EndpointDown        // the application has stopped to accept connections
-	EndpointUnreachable // the endpoint's address does not answer
-	EndpointDenied      // the endpoint's ztunnel does not let this waypoint in
-	TLSName             // the endpoint's certificate has another name
-	TLSCertificate      // it is not trusted, or not valid now
-	TLSHandshake        // TLS with the endpoint failed otherwise
+	NameNotFound        // the endpoint's DNS name does not resolve
+	PortClosed          // nothing ever listened on the targetPort
+	EndpointDown        // the application stopped listening
+	EndpointUnreachable // the endpoint's address does not respond
+	EndpointDenied      // the pod's ztunnel denied the waypoint
+	TLSName             // certificate name mismatch
+	TLSCertificate      // certificate untrusted or not valid now
+	TLSHandshake        // any other TLS handshake failure
 
-	// The answer.
+	// Failures while waiting for or receiving the response.
 
-	RouteTimeout  // it took longer than the route allows
-	TryTimeout    // each attempt took longer than the retry policy allows
-	IdleTimeout   // nothing moved for too long
-	DurationLimit // the request or connection lasted for too long
-	NoAnswer      // the client gave up before there was one
-	EndpointReset // the endpoint ended the connection instead
-	CutOff        // it ended before its end
-	BadAnswer     // it broke the rules of its protocol
-	WrongProtocol // it is in another protocol than the port's name says
-	EndpointError // the application itself answered with an error
+	RouteTimeout  // the route's timeout expired
+	TryTimeout    // every attempt hit the per-try timeout
+	IdleTimeout   // no data was sent for too long
+	DurationLimit // the maximum duration was exceeded
+	NoAnswer      // the client left before the response
+	EndpointReset // the endpoint closed without responding
+	CutOff        // the response was truncated
+	BadAnswer     // the response violates its protocol
+	WrongProtocol // not the port's declared protocol
+	EndpointError // the application returned an error
 
-	// At any time.
+	// Failures that can occur at any stage.
 
-	FilterFailed // a plugin, an external processor or another filter could not do its work
+	FilterFailed // a plugin, ext_proc or other filter failed
 
 	numCauses
 )
 
-// NumCauses is how many there are: each is less.
+// NumCauses is the number of causes. Every valid [Cause] is less than
+// NumCauses.
 const NumCauses = int(numCauses)
 
 var causeNames = [NumCauses]string{
@@ -98,7 +101,8 @@ var causeNames = [NumCauses]string{
 	FilterFailed: "filter_failed",
 }
 
-// causeTitles are the headings of docs/guides/troubleshooting.md.
+// causeTitles holds the short description of each cause. The descriptions are
+// also the headings in docs/guides/troubleshooting.md.
 var causeTitles = [NumCauses]string{
 	Unknown:              "the request failed for an unknown reason",
 	BadRequest:           "the request is invalid",
@@ -145,7 +149,8 @@ var causeTitles = [NumCauses]string{
 	FilterFailed:         "a filter failed",
 }
 
-// stage is where on its way a request has failed.
+// A failureStage is the phase of request processing in which a failure
+// occurred.
 type failureStage uint8
 
 const (
@@ -179,10 +184,13 @@ func (c Cause) stage() failureStage {
 	return stageUnknown
 }
 
-// OfAskedService tells whether the cause lies with the client or with a filter. Both belong to the service that the client asked for, wherever a route leads.
+// OfAskedService reports whether the failure was caused by the client or by a
+// filter. Such a failure is attributed to the service that the client
+// addressed, regardless of the route's destination.
 func (c Cause) OfAskedService() bool { return c.stage() == stageClient || c.stage() == stageFilter }
 
-// Title says in a few words what the cause is, whatever it befalls.
+// Title returns a short description of the cause that does not refer to any
+// particular request or service.
 func (c Cause) Title() string {
 	if c >= numCauses {
 		c = Unknown
@@ -197,15 +205,17 @@ func (c Cause) String() string {
 	return causeNames[c]
 }
 
-// MarshalText implements encoding.TextMarshaler: JSON has the name.
+// MarshalText implements encoding.TextMarshaler, so that a Cause appears in
+// JSON as its name.
 func (c Cause) MarshalText() ([]byte, error) { return []byte(c.String()), nil }
 
-// UnmarshalText implements encoding.TextUnmarshaler. A name that is not known, such as that of a newer proxy, is Unknown.
+// UnmarshalText implements encoding.TextUnmarshaler. An unrecognized name, such
+// as one from a newer proxy, is decoded as [Unknown].
 func (c *Cause) UnmarshalText(b []byte) error {
 	*c = Unknown
 	for i, name := range causeNames {
 		if name == string(b) {
-			*c = Cause(i) //nolint:gosec // less than NumCauses
+			*c = Cause(i) // i is less than NumCauses
 		}
 	}
 	return nil

@@ -1,9 +1,14 @@
-// Package failures says why a request or a TCP session failed, in the terms of whoever runs the mesh: the Service and its targetPort, the
-// VirtualService, a subset of a DestinationRule, the pod.
+// Package failures describes why a request or a TCP session failed, in the
+// terms that a mesh operator uses: the Service and its targetPort, the
+// VirtualService, the DestinationRule subset, the pod.
 //
-// A [Failure] is data: a [Cause], which is one of a closed set, and the objects, names and times that it is about. The proxy finds it out when a
-// request has failed (package waypoint/diagnosis) and leaves it in the request's record. Text is made of it in this package alone, by
-// [Failure.Reason] and [Failure.LookAt], so that the log, spans, `waypoint top` and docs/guides/troubleshooting.md say the same.
+// A [Failure] is plain data: a [Cause] from a fixed set, plus the objects,
+// names and times involved. Package waypoint/diagnosis builds it after a
+// request has failed and stores it in the request's record. Only
+// [Failure.Reason] and [Failure.LookAt] turn it into messages, so the log,
+// spans, "waypoint top" and docs/guides/troubleshooting.md all use the same
+// wording.
 //
-// What clients and endpoints chose is cut and has no control characters. A denial by policy is no failure: see telemetry.Authz.
+// Strings supplied by clients and endpoints are truncated and contain no
+// control characters. A policy denial is not a failure; see telemetry.Authz.
 package failures

@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// examples has a failure of each cause that is hard to bring about with a whole mesh. The others are those of e2e/fake/testdata/failure-*.txt.
+// exampleFailures returns a Failure for each cause that is hard to reproduce in
+// a full mesh. The other causes are covered by e2e/fake/testdata/failure-*.txt.
 func exampleFailures() map[Cause]*Failure {
 	pod := Endpoint{Object{"Pod", "cart-1", "shop"}, netip.MustParseAddrPort("10.0.0.1:8080")}
 	service := Service{Object{"Service", "cart", "shop"}, "cart.shop.svc.cluster.local", 80}

@@ -7,57 +7,70 @@ import (
 	"time"
 )
 
-// Failure is why one request or TCP session failed. Fields that a cause does not need, or that are not known, are zero. It is not changed once
-// it has been made, and may be kept.
+// A Failure describes why one request or TCP session failed. Fields that are
+// unknown or irrelevant to the cause are zero. A Failure is never modified
+// after it is built, so callers may retain it.
 type Failure struct {
 	Cause Cause `json:"cause"`
-	// Session tells that it was a TCP session, and no request.
+	// Session reports whether the failure concerns a TCP session instead of an
+	// HTTP request.
 	Session bool `json:"session,omitempty"`
-	// Service is where it was to go.
+	// Service is the destination service.
 	Service Service `json:"service"`
-	// Subset is that of the DestinationRule that the rule names.
+	// Subset is the DestinationRule subset that the route rule selects.
 	Subset string `json:"subset,omitempty"`
-	// Rule is the object whose rule the request followed, or, for NoRoute and NoMatch, none of whose rules matches it. Others are further ones.
+	// Rule is the resource, such as a VirtualService, whose route rule matched
+	// the request. For [NoRoute] and [NoMatch] it is a resource none of whose
+	// rules matched, and Others lists any further such resources.
 	Rule   Object   `json:"rule"`
 	Others []Object `json:"others,omitempty"`
-	// Pool is the DestinationRule for the service, if there is one that is known.
+	// Pool is the DestinationRule for the service, if it is known.
 	Pool Object `json:"pool"`
-	// Endpoint is that of the last attempt.
+	// Endpoint is the endpoint of the last attempt.
 	Endpoint Endpoint `json:"endpoint"`
-	// Endpoints counts those of the service, or subset, as far as that matters.
+	// Endpoints is the number of endpoints in the service or subset. It is set
+	// only for causes to which it is relevant.
 	Endpoints int `json:"endpoints,omitempty"`
-	// Limit is the time that was exceeded, Most the number that was reached, and Setting the field that sets either.
+	// Limit is the time limit that was exceeded, and Most is the count limit
+	// that was reached. Setting names the configuration field that sets the
+	// limit.
 	Limit   time.Duration `json:"limit,omitempty"`
 	Most    uint32        `json:"most,omitempty"`
 	Setting string        `json:"setting,omitempty"`
-	// After is how long the request had taken by then.
+	// After is how long the request had been running when it failed.
 	After time.Duration `json:"after,omitempty"`
-	// Sent tells that the endpoint had the request, and Begun that its answer had begun.
+	// Sent reports whether the request had been sent to the endpoint. Begun
+	// reports whether the endpoint had started to respond.
 	Sent  bool `json:"sent,omitempty"`
 	Begun bool `json:"begun,omitempty"`
-	// Phase is where a request that timed out spent most of its time. It is empty if
-	// the proxy was mostly waiting for the endpoint.
+	// Phase is where a request that timed out spent most of its time. It is
+	// empty if the proxy was mostly waiting for the endpoint.
 	Phase Phase `json:"phase,omitempty"`
-	// ReusedConnection reports that the endpoint closed an idle keep-alive connection
-	// just as the proxy sent the request on it.
+	// ReusedConnection reports that the endpoint closed an idle keep-alive
+	// connection just as the proxy sent the request on it.
 	ReusedConnection bool `json:"reused_connection,omitempty"`
-	// RedirectLoop reports that the response redirects to a URL that is redirected
-	// again, without end.
+	// RedirectLoop reports that the response redirects to a URL that is
+	// redirected again, without end.
 	RedirectLoop bool `json:"redirect_loop,omitempty"`
-	// RewrittenPath is the path that the endpoint received, without the query, if a
-	// route rewrote it.
+	// RewrittenPath is the path that the endpoint received, without the query,
+	// if a route rewrote it.
 	RewrittenPath string `json:"rewritten_path,omitempty"`
-	// Status is what a rule or the application answered.
+	// Status is the HTTP status returned by a route rule or by the application.
 	Status int `json:"status,omitempty"`
-	// Protocol is what the waypoint speaks to the endpoint, "HTTP/1.1" or "HTTP/2", if the endpoint has never answered in it. Speaks is what it speaks
-	// instead; "": that is not known.
+	// Protocol is the protocol that the waypoint uses with the endpoint,
+	// "HTTP/1.1" or "HTTP/2". It is set only if the endpoint has never
+	// responded in that protocol. Speaks is the protocol that the endpoint uses
+	// instead, or "" if that is unknown.
 	Protocol string `json:"protocol,omitempty"`
 	Speaks   string `json:"speaks,omitempty"`
-	// Seen is when the endpoint accepted a connection last.
+	// Seen is the last time that the endpoint accepted a connection.
 	Seen time.Time `json:"seen,omitzero"`
-	// Said is what the client, the endpoint, a filter or the network said. [Clean] has cut it.
+	// Said is the error message or other detail supplied by the client, the
+	// endpoint, a filter or the network. It has been sanitized with [Clean].
 	Said string `json:"said,omitempty"`
-	// Has is what is there instead of what was asked for: ports, paths of rules. [Clean] has cut each.
+	// Has lists the values that exist instead of the requested one, such as the
+	// service's ports or the paths of the route rules. Each has been sanitized
+	// with [Clean].
 	Has []string `json:"has,omitempty"`
 }
 
@@ -71,9 +84,11 @@ const (
 	PhaseUpload        Phase = "upload"         // the client was sending the request body
 )
 
-// Object is an object of Kubernetes or Istio.
+// An Object identifies a Kubernetes or Istio resource.
 type Object struct {
-	Kind      string `json:"kind,omitempty"` // "" of what is none, such as a host outside
+	// Kind is empty for something that is not a resource, such as an external
+	// host.
+	Kind      string `json:"kind,omitempty"`
 	Name      string `json:"name,omitempty"`
 	Namespace string `json:"namespace,omitempty"`
 }
@@ -85,7 +100,8 @@ func (o Object) String() string {
 	return o.Kind + " " + o.Name + "." + o.Namespace
 }
 
-// Service is a destination and the port of it that was asked for.
+// A Service identifies a destination service and the port that the client
+// addressed.
 type Service struct {
 	Object
 	Host string `json:"host,omitempty"` // "cart.shop.svc.cluster.local"
@@ -100,7 +116,8 @@ func (s Service) String() string {
 	return name + " port " + strconv.Itoa(int(s.Port))
 }
 
-// name is the service without its port.
+// nameWithoutPort returns the name of the service for use in messages, without
+// the port.
 func (s Service) nameWithoutPort() string {
 	switch {
 	case s.Host == "" && s.Name == "":
@@ -113,7 +130,8 @@ func (s Service) nameWithoutPort() string {
 	return s.Host
 }
 
-// Endpoint is a pod, or an address outside of the cluster. The port is the targetPort.
+// An Endpoint identifies a pod or an address outside the cluster. The port in
+// Address is the targetPort.
 type Endpoint struct {
 	Object
 	Address netip.AddrPort `json:"address,omitzero"`
@@ -131,7 +149,8 @@ func (e Endpoint) String() string {
 	return "the endpoint"
 }
 
-// name is the endpoint without its address, if it has a name.
+// shortName returns the name of the endpoint for use in messages. For a pod it
+// omits the address.
 func (e Endpoint) shortName() string {
 	if e.Kind != "" {
 		return "pod " + e.Name + "." + e.Namespace
@@ -139,11 +158,13 @@ func (e Endpoint) shortName() string {
 	return e.String()
 }
 
-// longest is where texts of others are cut, in bytes.
+// maxCleanBytes is the length in bytes at which [Clean] truncates a string.
 const maxCleanBytes = 300
 
-// Clean makes a text that a client or an endpoint chose fit for a line of a log: it is cut, a line break becomes a semicolon, and what is no
-// printable character is replaced. It shares no memory with s.
+// Clean sanitizes a string supplied by a client or an endpoint for use in a log
+// line. It joins multiple lines with semicolons, truncates the result to 300
+// bytes followed by an ellipsis, and replaces unprintable characters. The
+// result shares no memory with s.
 func Clean(s string) string {
 	if strings.ContainsAny(s, "\r\n\t") {
 		s = joinLines(s)
@@ -164,7 +185,9 @@ func Clean(s string) string {
 	return strings.Clone(s)
 }
 
-// oneLine joins the lines of a text, such as the errors of errors.Join.
+// joinLines joins the lines of s into a single line, for example those of an
+// errors.Join message. It separates them with semicolons unless a line already
+// ends in punctuation.
 func joinLines(s string) string {
 	var b strings.Builder
 	for line := range strings.FieldsFuncSeq(s[:min(len(s), 2*maxCleanBytes)], func(r rune) bool {

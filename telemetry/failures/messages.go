@@ -7,19 +7,22 @@ import (
 	"time"
 )
 
-// Reason says in a sentence what went wrong.
+// Reason returns a sentence that describes the failure.
 func (f *Failure) Reason() string {
 	reason, _ := f.explain()
 	return reason
 }
 
-// LookAt returns one or more full sentences on what to check or change.
+// LookAt returns a troubleshooting hint: one or more full sentences that name
+// the things to check or change.
 func (f *Failure) LookAt() string {
 	_, hint := f.explain()
 	return hint
 }
 
-// text is what the log, spans and pages say. docs/guides/troubleshooting.md explains it, and tests compare the two.
+// explain returns the reason and the troubleshooting hint that appear in the
+// log, in spans and in the admin UI. docs/guides/troubleshooting.md quotes
+// these messages, and a test keeps the two in sync.
 func (f *Failure) explain() (reason, hint string) {
 	if f.Phase != "" {
 		return f.describePhase()
@@ -162,7 +165,7 @@ func (f *Failure) explainRoute() (reason, hint string) {
 		return route + " has no backend for the request",
 			fmt.Sprintf("Check the backendRefs and their weights in %s.", route)
 	}
-	if f.Said != "" { // a filter, which says so
+	if f.Said != "" { // a filter responded and gave a reason
 		return "the request was not forwarded: " + f.Said,
 			"Check the filter's log lines and the WasmPlugin, TrafficExtension or EnvoyFilter that adds it."
 	}
@@ -317,25 +320,27 @@ func (f *Failure) explainResponse() (reason, hint string) {
 	return reason, fmt.Sprintf("Check %s.", logs)
 }
 
-// checkCrash returns the hint for an application that may have exited.
+// crashHint returns the hint for an application that may have exited.
 func (f *Failure) crashHint() string {
 	return fmt.Sprintf("Check the logs and restart count of %s to see whether the application crashed.",
 		f.Endpoint.shortName())
 }
 
-// checkReachable returns the hint for an endpoint that the waypoint cannot
+// reachabilityHint returns the hint for an endpoint that the waypoint cannot
 // connect to.
 func (f *Failure) reachabilityHint() string {
 	return fmt.Sprintf("Check that %s and its node still exist, and that no NetworkPolicy blocks the waypoint "+
 		"(port 15008 for pods in the mesh).", f.Endpoint.shortName())
 }
 
-// timeout names the time limit that was exceeded and where it is configured.
+// timeoutSetting returns a phrase that names the exceeded time limit and the
+// place where it is configured.
 func (f *Failure) timeoutSetting() string {
 	return f.defaultIfEmpty("the timeout", f.Setting) + f.settingLocation()
 }
 
-// portName names the setting that declares the application's protocol.
+// protocolSetting returns a phrase that names the setting that declares the
+// application's protocol.
 func (f *Failure) protocolSetting() string {
 	if f.Service.Port == 0 {
 		return "the name or appProtocol of the port in " + f.Service.nameWithoutPort()
@@ -357,9 +362,10 @@ func (f *Failure) explainWrongProtocol() (reason, hint string) {
 	return fmt.Sprintf("%s serves %s, but %s is declared as %s", f.Endpoint, f.Speaks, f.Service, f.Protocol), hint
 }
 
-// answer is the application's status.
+// applicationStatus returns the status of the application's error response,
+// formatted for a message.
 func (f *Failure) applicationStatus() string {
-	if f.Said != "" { // of gRPC
+	if f.Said != "" { // a gRPC status
 		return f.Said
 	}
 	return "status " + strconv.Itoa(f.Status)
@@ -374,7 +380,8 @@ func (f *Failure) ruleName() string {
 	return f.Rule.String()
 }
 
-// rules are all objects none of whose rules matches.
+// allRuleNames returns the names of f.Rule and f.Others, the resources none of
+// whose route rules matched, joined by "and".
 func (f *Failure) allRuleNames() string {
 	names := []string{f.Rule.String()}
 	for _, o := range f.Others {
@@ -420,14 +427,16 @@ func (f *Failure) settingSuffix() string {
 	return " (" + f.Setting + f.settingLocation() + ")"
 }
 
-// where says which object has the setting.
+// settingLocation returns a phrase such as " in the request headers" that names
+// the place where f.Setting is configured. It returns "" if the place is
+// unknown or f.Setting already includes it.
 func (f *Failure) settingLocation() string {
 	switch {
 	case strings.HasPrefix(f.Setting, "connectionPool."):
 		return " in " + f.destinationRuleName()
-	case strings.Contains(f.Setting, "_"): // a field of Envoy's
+	case strings.Contains(f.Setting, "_"): // an Envoy field name
 		return " in an EnvoyFilter or ProxyConfig"
-	case strings.Contains(f.Setting, " "): // it says so itself
+	case strings.Contains(f.Setting, " "): // already includes the location
 		return ""
 	case f.Setting == "grpc-timeout":
 		return " in the request headers"
@@ -437,7 +446,8 @@ func (f *Failure) settingLocation() string {
 	return ""
 }
 
-// most is how many things a sentence lists.
+// maxListItems is the maximum number of items that formatList includes in a
+// message.
 const maxListItems = 5
 
 func formatList(all []string) string {
@@ -447,7 +457,8 @@ func formatList(all []string) string {
 	return strings.Join(all, ", ")
 }
 
-// round leaves out digits that nobody reads.
+// formatDuration formats d for a message, rounded more coarsely the longer it
+// is.
 func formatDuration(d time.Duration) string {
 	switch {
 	case d >= 10*time.Second:

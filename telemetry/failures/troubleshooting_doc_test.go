@@ -16,11 +16,15 @@ var updateDoc = flag.Bool("update", false, "write what the log says into docs/gu
 
 const troubleshootingDocPath = "../../docs/guides/troubleshooting.md"
 
-// entry is one cause on the page: its name, its title, and what the log says.
+// causeSectionPattern matches the section for one cause in the troubleshooting
+// guide. Its groups are the cause's name, its title and the quoted log output.
 var causeSectionPattern = regexp.MustCompile("(?s)\n### `(\\w+)`: ([^\n]*)\n\n```\n(.*?)```\n")
 
-// docs/guides/troubleshooting.md explains each cause once, and shows what the proxy's log really says: in the runs of e2e/fake/testdata, which have the
-// fault in a mesh with a real istiod, or for what is hard to bring about, in examples.
+// TestTroubleshootingDocMatchesMessages verifies that
+// docs/guides/troubleshooting.md explains each cause exactly once and quotes
+// the proxy's real log output. The output is taken from the fixtures in
+// e2e/fake/testdata, which inject the fault into a mesh with a real istiod, or
+// from exampleFailures for causes that are hard to reproduce.
 func TestTroubleshootingDocMatchesMessages(t *testing.T) {
 	want := loggedMessagesByCause(t)
 	text, err := os.ReadFile(troubleshootingDocPath)
@@ -51,13 +55,15 @@ func TestTroubleshootingDocMatchesMessages(t *testing.T) {
 		t.Errorf("%s explains\n%v\nand there are\n%v", troubleshootingDocPath, explained, all)
 	}
 	if *updateDoc {
-		if err := os.WriteFile(troubleshootingDocPath, []byte(now), 0o644); err != nil { //nolint:gosec // a document
+		// Documentation is world-readable.
+		if err := os.WriteFile(troubleshootingDocPath, []byte(now), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
 }
 
-// shown is what the log says of each cause.
+// loggedMessagesByCause returns the logged reason and hint for each cause name,
+// formatted as in the troubleshooting guide.
 func loggedMessagesByCause(t *testing.T) map[string]string {
 	all := map[string]string{}
 	for c, f := range exampleFailures() {
@@ -70,7 +76,7 @@ func loggedMessagesByCause(t *testing.T) map[string]string {
 	const quoted = `("(?:[^"\\]|\\.)*")`
 	line := regexp.MustCompile(`(?m)^msg="(request|connection) failed" .* cause=(\w+) reason=` + quoted +
 		` look_at=` + quoted)
-	found := map[string]bool{} // true: of a request
+	found := map[string]bool{} // true if found for an HTTP request
 	for _, path := range fixtures {
 		text, err := os.ReadFile(path)
 		if err != nil {
@@ -83,7 +89,9 @@ func loggedMessagesByCause(t *testing.T) map[string]string {
 			if err1 != nil || err2 != nil {
 				t.Fatal(path, err1, err2)
 			}
-			if was, ok := found[cause]; !ok || ofRequest && !was { // the first one of a request, if there is one
+			// Prefer the first message for an HTTP request over one for a TCP
+			// session.
+			if was, ok := found[cause]; !ok || ofRequest && !was {
 				all[cause], found[cause] = formatMessageBlock(reason, hint), ofRequest
 			}
 		}
@@ -100,7 +108,7 @@ func formatMessageBlock(reason, hint string) string {
 	return wrapField("reason", reason) + wrapField("look_at", hint)
 }
 
-// wrap breaks a long line between words.
+// wrapField formats a named log field and wraps its value at word boundaries.
 func wrapField(name, text string) string {
 	const width = 130
 	var b strings.Builder

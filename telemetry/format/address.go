@@ -29,8 +29,12 @@ func addressOperator(form addressForm, get func(*record) netip.AddrPort) operato
 	}
 }
 
-// masked is an …_ADDRESS_WITHOUT_PORT operator: with an argument the address is cut to so many bits, "10.1.0.0/16"; an argument that is
-// no number has no effect, as in Envoy. What is no IP address prints as it is, or as nothing if it is to be cut.
+// maskedAddressBuilder returns the builder for an operator such as
+// %DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%. A numeric argument is a prefix
+// length, and the operator then prints a CIDR such as "10.1.0.0/16". Any other
+// argument is ignored, as in Envoy. An Envoy internal address, returned by
+// internal, is printed unchanged, or as an empty string if there is a prefix
+// length.
 func maskedAddressBuilder(
 	get func(*record) netip.AddrPort, internal func(*record) string,
 ) func(token, Options) (operator, error) {
@@ -90,7 +94,9 @@ func upstreamLocalInternal(r *record) string {
 	return r.Link.LocalText
 }
 
-// upstreamPort is the port of an address that may be one inside of Envoy: that has none, which is no value in JSON and empty text.
+// upstreamPortBuilder returns the builder for an operator that prints the port
+// of an upstream address. An Envoy internal address has no port, so the value
+// is then absent in JSON and empty in text.
 func upstreamPortBuilder(
 	get func(*record) netip.AddrPort, internal func(*record) string,
 ) func(token, Options) (compiledCommand, error) {
@@ -118,8 +124,9 @@ func directRemote(r *record) netip.AddrPort {
 	return r.DownstreamRemote
 }
 
-// endpointID is the part of an address inside of Envoy that names the endpoint: 10.1.2.3:8080 of
-// envoy://connect_originate/10.1.2.3:8080. An IP address has none, which prints as empty text.
+// appendEndpointID appends the endpoint ID of the upstream's Envoy internal
+// address, such as "10.1.2.3:8080" for envoy://connect_originate/10.1.2.3:8080.
+// An IP address has no endpoint ID, so the value is then an empty string.
 func appendEndpointID(dst []byte, r *record) ([]byte, valueKind) {
 	switch {
 	case r.Link == nil:
@@ -132,7 +139,7 @@ func appendEndpointID(dst []byte, r *record) ([]byte, valueKind) {
 	return dst, kindString
 }
 
-// hostWithoutPort is the endpoint's name without its port.
+// appendHostWithoutPort appends the upstream host's name without its port.
 func appendHostWithoutPort(dst []byte, r *record) ([]byte, valueKind) {
 	if r.UpstreamHost == "" {
 		return dst, kindAbsent
@@ -140,7 +147,7 @@ func appendHostWithoutPort(dst []byte, r *record) ([]byte, valueKind) {
 	return append(dst, stripPort(r.UpstreamHost)...), kindString
 }
 
-// stripPort removes ":8080".
+// stripPort returns s without a trailing port such as ":8080".
 func stripPort(s string) string {
 	if i := strings.LastIndexByte(s, ':'); i >= 0 {
 		if _, err := strconv.ParseUint(s[i+1:], 10, 16); err == nil {
@@ -150,8 +157,10 @@ func stripPort(s string) string {
 	return s
 }
 
-// attempted lists the endpoints of all attempts that there was a connection for, of TCP those of all; ports may be left out of those
-// that have an IP address.
+// attemptedHostsOperator returns an operator that prints the endpoints of all
+// upstream attempts, separated by commas. For HTTP it includes only attempts
+// that obtained a connection. formatHost is applied to each endpoint, for
+// example to remove its port.
 func attemptedHostsOperator(formatHost func(string) string) operator {
 	return func(dst []byte, r *record) ([]byte, valueKind) {
 		start := len(dst)
@@ -172,7 +181,8 @@ func attemptedHostsOperator(formatHost func(string) string) operator {
 
 func keepPort(s string) string { return s }
 
-// ipWithoutPort leaves addresses inside of Envoy as they are.
+// stripIPPort removes the port from an "IP:port" string. It returns other
+// strings, such as Envoy internal addresses, unchanged.
 func stripIPPort(s string) string {
 	if a, err := netip.ParseAddrPort(s); err == nil {
 		return a.Addr().String()

@@ -9,7 +9,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/cel"
 )
 
-// celOperator is %CEL(expression)%, and %TYPED_CEL(expression)% whose JSON keeps the value's type. %CEL% is text in JSON, too.
+// compileCEL compiles %CEL(expression)%, or the JSON form of
+// %TYPED_CEL(expression)% if typed is true. A typed result keeps its type in
+// JSON, whereas %CEL% always produces a string.
 func compileCEL(p token, o Options, typed bool) (operator, error) {
 	if strings.TrimSpace(p.arg) == "" {
 		return nil, errors.New("requires an expression in parentheses")

@@ -6,7 +6,9 @@ import (
 	"fmt"
 )
 
-// coalesce is %COALESCE({"operators":[…]})%: the first of several operators that has a value, be it empty, as in Envoy.
+// compileCoalesce compiles %COALESCE({"operators":[…]})%, which prints the
+// first of the listed operators that has a value. As in Envoy, an empty string
+// is a value.
 func compileCoalesce(p token, o Options) (operator, error) {
 	var config struct {
 		Operators []json.RawMessage `json:"operators"`
@@ -43,7 +45,9 @@ func compileCoalesce(p token, o Options) (operator, error) {
 	}, nil
 }
 
-// coalescePart reads one operator: a name, or an object with command, param and max_length.
+// parseCoalesceOperand parses one element of COALESCE's operator list. The
+// element is either a command name or an object with the keys command, param
+// and max_length.
 func parseCoalesceOperand(raw json.RawMessage) (token, error) {
 	p := token{maxLen: -1}
 	if json.Unmarshal(raw, &p.command) == nil {

@@ -8,7 +8,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// millis is a duration in whole milliseconds, cut off as Envoy does.
+// millisOperator returns an operator that prints a duration in whole
+// milliseconds, truncated as in Envoy.
 func millisOperator(get func(*record) telemetry.Millis) operator {
 	return durationOperator(get, time.Millisecond)
 }
@@ -23,12 +24,13 @@ func durationOperator(get func(*record) telemetry.Millis, unit time.Duration) op
 	}
 }
 
-// since is the time from the start to a moment.
+// sinceStartOperator returns an operator that prints the milliseconds from the
+// start of the request to the moment that get selects.
 func sinceStartOperator(get func(*telemetry.Timing) telemetry.Moment) operator {
 	return millisOperator(func(r *record) telemetry.Millis { return get(&r.Timing).SinceStart() })
 }
 
-// commonDuration is %COMMON_DURATION(START:END:PRECISION)%.
+// compileCommonDuration compiles %COMMON_DURATION(START:END:PRECISION)%.
 func compileCommonDuration(p token, o Options) (operator, error) {
 	f := strings.Split(p.arg, ":")
 	if len(f) < 2 || len(f) > 3 {
@@ -49,7 +51,8 @@ func compileCommonDuration(p token, o Options) (operator, error) {
 	from, known := telemetry.MomentGetter(f[0])
 	to, ok := telemetry.MomentGetter(f[1])
 	if !known || !ok {
-		// Envoy takes any other name for a moment that a filter may set. None does here.
+		// Envoy treats any other name as a time point that a filter may set. No
+		// filter in this proxy sets one.
 		if o.Report == nil {
 			return nil, fmt.Errorf("invalid argument %q: unknown time point; expected TUNNEL_BEG, DS_RX_BEG, "+
 				"DS_RX_END, POLICY_BEG, POLICY_END, POOL_BEG, POOL_END, US_CX_BEG, US_CX_END, US_TX_BEG, "+
@@ -64,16 +67,19 @@ func compileCommonDuration(p token, o Options) (operator, error) {
 	return durationOperator(func(r *record) telemetry.Millis { return to(&r.Timing).After(from(&r.Timing)) }, unit), nil
 }
 
-// nothing is an operator whose value is never there.
+// appendAbsent is an operator whose value is always absent.
 func appendAbsent(dst []byte, _ *record) ([]byte, valueKind) { return dst, kindAbsent }
 
-// zero is a count of what does not happen here.
+// appendZero is an operator that always prints 0. It is used for counters of
+// events that cannot occur in this proxy.
 func appendZero(dst []byte, _ *record) ([]byte, valueKind) { return append(dst, '0'), kindRawJSON }
 
-// empty is text that is always there and always empty.
+// appendEmpty is an operator whose value is always the empty string, as opposed
+// to absent.
 func appendEmpty(dst []byte, _ *record) ([]byte, valueKind) { return dst, kindString }
 
-// localReply is text that is always there.
+// appendLocalReplyBody implements %LOCAL_REPLY_BODY%. The value may be empty
+// but is never absent.
 func appendLocalReplyBody(dst []byte, r *record) ([]byte, valueKind) {
 	return append(dst, r.LocalReplyBody...), kindString
 }

@@ -11,39 +11,52 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/cel"
 )
 
-// kind says what an operator has appended.
+// A valueKind is the kind of value that an operator has appended.
 type valueKind uint8
 
 const (
-	kindAbsent  valueKind = iota // nothing: the value is not there
-	kindString                   // text, to be quoted in JSON
-	kindRawJSON                  // a JSON value already: a number, a struct
+	kindAbsent  valueKind = iota // no value; nothing was appended
+	kindString                   // a string that must be quoted in JSON
+	kindRawJSON                  // valid JSON, such as a number or object
 )
 
-// operator appends one value of a record to dst.
+// An operator appends one value from r to dst. It returns the extended slice
+// and the kind of the value.
 type operator func(dst []byte, r *telemetry.Record) ([]byte, valueKind)
 
-// Options are what formats take from the process. The zero value is usable.
+// Options configures the compilation of formats. The zero value is ready to
+// use.
 type Options struct {
-	// Env looks up %ENVIRONMENT(X)%. nil: every variable is absent.
+	// Env looks up the variables for %ENVIRONMENT(X)%. If it is nil, all
+	// variables are unset.
 	Env func(name string) (string, bool)
-	// Hostname is what %HOSTNAME% prints. Empty: absent.
+	// Hostname is the value of %HOSTNAME%. If it is empty, the value is absent.
 	Hostname string
-	// CEL compiles %CEL(…)%. nil: an environment of the format's own, which knows no node.
+	// CEL compiles the expressions in %CEL(…)%. If it is nil, a new environment
+	// with an empty node is used.
 	CEL *cel.Env
-	// Find, if set, makes what finds the first line of a header, by its name in lower case, in any headers, nil included: quicker than
-	// by name, or nil where it knows no quicker way.
+	// Find is an optional optimization for header lookups. It is called at
+	// compile time with a lowercase header name, and returns a function that
+	// gets the first value of that header faster than a lookup by name. The
+	// function must accept any [telemetry.Headers], including nil. Find returns
+	// nil if it has no faster lookup for name.
 	Find func(name string) func(telemetry.Headers) (value string, ok bool)
-	// Report, if set, is told of each operator that Envoy knows and that has no value here, in a note that names it; such an
-	// operator is then absent in the output. If nil it is an error, like an operator that nobody knows.
+	// Report, if non-nil, receives a note that names each operator that Envoy
+	// supports but that has no value in this proxy. The operator is then absent
+	// in the output. If Report is nil, such an operator is an error, like an
+	// unknown operator.
 	Report func(note string)
-	// Partial makes notes to Report of errors, too: an operator that nobody knows, or whose argument makes no sense, is then absent in
-	// the output, and a percent sign that begins none is printed. Access logs set it: a column that is empty, and reported, is better than
-	// a listener that is refused.
+	// Partial, if true, turns compile errors into notes to Report, which must
+	// then be non-nil. An unknown operator, or one with an invalid argument, is
+	// absent in the output. A percent sign that does not start an operator is
+	// printed literally. Access logs set Partial, because an empty and reported
+	// column is better than a rejected listener.
 	Partial bool
-	// Want, if set, is told what a format asks for that is not found out for every request.
+	// Want, if non-nil, is called during compilation with the optional record
+	// data that the format requires.
 	Want func(telemetry.Details)
-	// OmitEmpty prints nothing instead of "-" for an absent value (SubstitutionFormatString.omit_empty_values).
+	// OmitEmpty, if true, prints nothing instead of "-" for an absent value
+	// (SubstitutionFormatString.omit_empty_values).
 	OmitEmpty bool
 }
 
@@ -53,25 +66,32 @@ func (o *Options) requestDetails(d telemetry.Details) {
 	}
 }
 
-// Format is a compiled format string. It is immutable and may be used by any number of goroutines.
+// A Format is a compiled format string. It is immutable and safe for concurrent
+// use.
 type Format struct {
-	ops       []operator
-	steps     []formatStep // the same, with the plain text where it is; tail is what follows the last operator
+	ops []operator
+	// steps is an optimized form of ops in which each operator is paired with
+	// the literal text before it. tail is the literal text after the last
+	// operator.
+	steps     []formatStep
 	tail      string
-	jsonOp    operator // of a format that is one operator: its value in JSON
-	constant  string   // the whole text, if there is no operator in it
+	jsonOp    operator // JSON form of a single-operator format
+	constant  string   // the output if there are no operators
 	isConst   bool
 	omitEmpty bool
 }
 
-// step is an operator with the plain text before it.
+// A formatStep is an operator together with the literal text that precedes it.
 type formatStep struct {
-	prefix    string
-	getString stringGetter // in place of the operator, where there is one: that saves a call for each
+	prefix string
+	// getString, if non-nil, is used instead of op, which saves one call per
+	// step.
+	getString stringGetter
 	op        operator
 }
 
-// Compile translates a format string. The error names the operator that is unknown or malformed.
+// Compile compiles the format string s. If an operator is unknown or malformed,
+// Compile returns an error that names it, unless o.Partial is set.
 func Compile(s string, o Options) (*Format, error) {
 	var onStrayPercent func(error)
 	if o.Partial {
@@ -85,7 +105,7 @@ func Compile(s string, o Options) (*Format, error) {
 	for _, p := range parts {
 		if p.command == "" {
 			f.ops = append(f.ops, constantOperator(p.text))
-			f.tail = p.text // two of these never follow each other
+			f.tail = p.text // literal tokens are never adjacent
 			continue
 		}
 		op, err := compileCommand(p, o)
@@ -108,14 +128,18 @@ func Compile(s string, o Options) (*Format, error) {
 	return f, nil
 }
 
-// Constant is the text of a format without operators; ok is false when there are any.
+// Constant returns the output of a format that contains no operators. ok is
+// false if the format contains any.
 func (f *Format) Constant() (s string, ok bool) { return f.constant, f.isConst }
 
-// Append adds the line to dst. Absent values print as "-", or as nothing with OmitEmpty.
+// Append formats r and appends the result to dst. Absent values are printed as
+// "-", or omitted if [Options.OmitEmpty] was set.
 func (f *Format) Append(dst []byte, r *telemetry.Record) []byte {
 	for i := range f.steps {
 		s := &f.steps[i]
-		if len(s.prefix) == 1 { // a blank, mostly: no call for a single byte
+		// The prefix is usually one space. Appending a single byte avoids a
+		// call.
+		if len(s.prefix) == 1 {
 			dst = append(dst, s.prefix[0])
 		} else {
 			dst = append(dst, s.prefix...)
@@ -137,9 +161,14 @@ func (f *Format) Append(dst []byte, r *telemetry.Record) []byte {
 	return append(dst, f.tail...)
 }
 
-// Value is the text, and whether any operator had a value: header values and span tags that consist only of absent values
-// are left out rather than set to "-". A constant always has one. Absent parts beside present ones print as Append does;
-// header values and span tags are compiled with OmitEmpty, as in Envoy.
+// Value formats r for use as a header value or span tag. ok is false if the
+// format consists only of operators whose values are absent; the caller then
+// omits the header or tag instead of setting it to "-". A constant format
+// always has a value.
+//
+// If only some values are absent, they are printed as by [Format.Append].
+// Header values and span tags are compiled with [Options.OmitEmpty], as in
+// Envoy.
 func (f *Format) Value(r *telemetry.Record) (s string, ok bool) {
 	if f.isConst {
 		return f.constant, true
@@ -152,10 +181,11 @@ func (f *Format) Value(r *telemetry.Record) (s string, ok bool) {
 	return string(*buf), true
 }
 
-// scratch is where values are put together; operators are called through pointers, so a buffer on the stack would not stay there.
+// scratchPool holds the temporary buffers for [Format.Value]. A stack buffer
+// would escape to the heap, because operators are called indirectly.
 var scratchPool = sync.Pool{New: func() any { return new([]byte) }}
 
-// AppendValue adds what Value returns to dst.
+// AppendValue is like [Format.Value] but appends the result to dst.
 func (f *Format) AppendValue(dst []byte, r *telemetry.Record) (out []byte, ok bool) {
 	if f.isConst {
 		return append(dst, f.constant...), true
@@ -173,7 +203,8 @@ func (f *Format) AppendValue(dst []byte, r *telemetry.Record) (out []byte, ok bo
 	return dst, ok
 }
 
-// appendJSON adds the format's value as a JSON value and tells whether it was there.
+// appendJSON formats r as a JSON value and appends it to dst. It returns false
+// if the value is absent, in which case it has appended null.
 func (f *Format) appendJSON(dst []byte, r *telemetry.Record) ([]byte, bool) {
 	if len(f.ops) == 1 && !f.isConst {
 		start := len(dst)
@@ -196,7 +227,9 @@ func (f *Format) appendJSON(dst []byte, r *telemetry.Record) ([]byte, bool) {
 		if dst, k = op(dst, r); k == kindAbsent && !f.omitEmpty {
 			dst = append(dst, '-')
 		}
-		dst = escapeJSONInPlace(dst, start) // one by one: a header that is not UTF-8 must not spoil the text beside it
+		// Escape each value separately, so that a header with invalid UTF-8
+		// does not affect the text around it.
+		dst = escapeJSONInPlace(dst, start)
 	}
 	return append(dst, '"'), true
 }
@@ -205,18 +238,26 @@ func constantOperator(s string) operator {
 	return func(dst []byte, _ *telemetry.Record) ([]byte, valueKind) { return append(dst, s...), kindString }
 }
 
-// part is a piece of a format string: either plain text, or a command with its argument.
+// A token is one element of a format string: either literal text, or a command
+// with its argument.
 type token struct {
-	text    string // plain text; for a command, its source without the percent signs
+	// text is the literal text, or the source of a command without the
+	// enclosing percent signs.
+	text    string
 	command string
 	arg     string
 	hasArg  bool
-	maxLen  int // :LENGTH, or -1
+	maxLen  int // the :LENGTH suffix, or -1 if none
 }
 
-// parse splits a format string. It follows Envoy's grammar, %COMMAND(ARGUMENT):LENGTH%, where ARGUMENT ends at the first
-// ")" that is followed by the rest of a command; so START_TIME may have percent signs in its argument. A percent sign that begins no
-// command is an error, or, if stray is set, plain text that stray is told of.
+// tokenize splits a format string into tokens according to Envoy's grammar,
+// %COMMAND(ARGUMENT):LENGTH%. ARGUMENT ends at the first ")" that is followed
+// by a valid end of the command, so the argument of START_TIME may contain
+// percent signs.
+//
+// A percent sign that does not start a command is an error. If onStrayPercent
+// is non-nil, it receives that error instead, and the percent sign is treated
+// as literal text.
 func tokenize(s string, onStrayPercent func(error)) ([]token, error) {
 	var parts []token
 	var plain strings.Builder
@@ -257,8 +298,10 @@ func tokenize(s string, onStrayPercent func(error)) ([]token, error) {
 	return parts, nil
 }
 
-// parseCommand reads a command behind its first percent sign, and returns the length read including the closing one; 0 if
-// there is none.
+// parseCommand parses the command at the start of s, which begins just after
+// the opening percent sign. It returns the token and the number of bytes
+// consumed, including the closing percent sign. The count is 0 if s does not
+// start with a valid command.
 func parseCommand(s string) (token, int) {
 	n := 0
 	for n < len(s) && (s[n] >= 'A' && s[n] <= 'Z' || s[n] >= '0' && s[n] <= '9' || s[n] == '_') {
@@ -287,7 +330,9 @@ func parseCommand(s string) (token, int) {
 	return token{text: s[:n+m-1], command: s[:n], maxLen: length}, n + m
 }
 
-// parseTail reads "%" or ":123%".
+// parseLengthSuffix parses the end of a command, "%" or ":123%", at the start
+// of s. It returns the length limit, or -1 if there is none, and the number of
+// bytes consumed. n is 0 if s starts with neither form.
 func parseLengthSuffix(s string) (length, n int) {
 	if strings.HasPrefix(s, "%") {
 		return -1, 1
@@ -299,7 +344,7 @@ func parseLengthSuffix(s string) (length, n int) {
 	if end < 0 {
 		return 0, 0
 	}
-	v, err := strconv.ParseUint(s[1:end], 10, 31) // of a number that is too large for it, the largest
+	v, err := strconv.ParseUint(s[1:end], 10, 31) // returns the maximum on overflow
 	if err != nil && !errors.Is(err, strconv.ErrRange) {
 		return 0, 0
 	}

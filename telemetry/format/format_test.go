@@ -96,7 +96,7 @@ var sampleRecords = map[string]*telemetry.Record{
 	"nasty":     {Path: "/\"\\\n\x01\x7f\xff é", ResponseCode: 200, Method: "GET"},
 }
 
-// Local times in the fixtures are UTC.
+// TestMain sets the local time zone to UTC, which the fixtures assume.
 func TestMain(m *testing.M) {
 	time.Local = time.UTC
 	os.Exit(m.Run())
@@ -112,7 +112,7 @@ var testOptions = Options{
 	},
 }
 
-// Every case of testdata/text.txt.
+// TestTextFixtures runs every case in testdata/text.txt.
 func TestTextFixtures(t *testing.T) {
 	f, err := os.Open("testdata/text.txt")
 	if err != nil {
@@ -187,7 +187,9 @@ func mustCompileJSON(t *testing.T, src string, omit bool) *JSON {
 	return j
 }
 
-// Numbers stay numbers, absent values are null, keys are sorted, constants and nesting stay, mixed text is a string.
+// TestJSONFormatOutput verifies that numbers stay numbers, absent values are
+// null, keys are sorted, constants and nesting are preserved, and operators
+// mixed with text produce a string.
 func TestJSONFormatOutput(t *testing.T) {
 	for _, c := range []struct {
 		name, record, format, want string
@@ -241,7 +243,8 @@ func TestJSONFormatOutput(t *testing.T) {
 	}
 }
 
-// Value is what header values and tags use: absent is not "-".
+// TestValueReportsAbsence verifies that Value, which is used for header values
+// and tags, returns false instead of "-" for an absent value.
 func TestValueReportsAbsence(t *testing.T) {
 	for _, c := range []struct {
 		format, want string
@@ -260,7 +263,8 @@ func TestValueReportsAbsence(t *testing.T) {
 	}
 }
 
-// Text and JSON lines of the default formats do not allocate once the buffer is large enough.
+// TestAppendDoesNotAllocate verifies that the default text and JSON formats do
+// not allocate once the buffer is large enough.
 func TestAppendDoesNotAllocate(t *testing.T) {
 	f, err := Compile("[%START_TIME%] %REQ(:METHOD)% %REQ(USER-AGENT)% %RESPONSE_CODE% %RESPONSE_FLAGS% %DURATION% "+
 		"%DOWNSTREAM_REMOTE_ADDRESS% %UPSTREAM_HOST%\n", testOptions)
@@ -277,7 +281,8 @@ func TestAppendDoesNotAllocate(t *testing.T) {
 	}
 }
 
-// Whatever the format, Compile does not panic, and what it accepts prints valid JSON.
+// FuzzCompile verifies that Compile never panics, and that every format that it
+// accepts produces valid JSON.
 func FuzzCompile(f *testing.F) {
 	for _, s := range []string{
 		"%REQ(:PATH):3%", "%START_TIME(%s.%3f)%", "%%", "%A", "%FILTER_STATE(a:FIELD:b):2%", "%DYNAMIC_METADATA(a:b)%",
@@ -297,7 +302,8 @@ func FuzzCompile(f *testing.F) {
 	})
 }
 
-// FuzzRequest: whatever a client sends, what is to be JSON is JSON.
+// FuzzRequest verifies that JSON output stays valid for any request that a
+// client sends.
 func FuzzRequest(f *testing.F) {
 	f.Add("/a?x=%41&y=%zz&x=2#f", "a b", "1.2.3.4, ::1")
 	f.Add("\xff?%00=%0a", "\"\\\n", "")
@@ -324,7 +330,8 @@ func FuzzRequest(f *testing.F) {
 	})
 }
 
-// The line that istiod configures by default.
+// BenchmarkText measures the access log format that istiod configures by
+// default.
 func BenchmarkText(b *testing.B) {
 	f, err := Compile(
 		`[%START_TIME%] "%REQ(:METHOD)% %REQ(X-ENVOY-ORIGINAL-PATH?:PATH)% %PROTOCOL%" %RESPONSE_CODE% %RESPONSE_FLAGS% `+
@@ -343,7 +350,9 @@ func BenchmarkText(b *testing.B) {
 	}
 }
 
-// In a log one mistake costs one column: what is around it is printed.
+// TestPartialSkipsInvalidOperators verifies that with Options.Partial an
+// invalid operator affects only its own column, and the rest of the line is
+// still printed.
 func TestPartialSkipsInvalidOperators(t *testing.T) {
 	var notes []string
 	f, err := Compile(`100% of %REQ(:METHOD)% [%NO_SUCH%] %req(:path)% %REQ% %PROTOCOL%%%%`,

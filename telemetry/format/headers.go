@@ -8,7 +8,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// find gives the first line of one header, out of any headers; also out of none, which are nil.
+// A headerLookup returns the first value of one particular header. It accepts
+// any Headers, including nil.
 type headerLookup = func(telemetry.Headers) (value string, ok bool)
 
 func (o *Options) newHeaderLookup(name string) headerLookup {
@@ -20,7 +21,8 @@ func (o *Options) newHeaderLookup(name string) headerLookup {
 	return func(h telemetry.Headers) (string, bool) { return telemetry.First(h, name) }
 }
 
-// headerCommands are those that print a header.
+// headerCommands maps each command that prints a header to the constructor of
+// its getter.
 var headerCommands = map[string]func(name string, f headerLookup) stringGetter{
 	"REQ":              requestHeaderGetter,
 	"STREAM_INFO_REQ":  requestHeaderGetter,
@@ -39,8 +41,10 @@ var headerCommands = map[string]func(name string, f headerLookup) stringGetter{
 	},
 }
 
-// header reads the argument "NAME" or "NAME?ALTERNATIVE". A header that is there but empty prints as empty text, not as
-// absent, and of several lines the first one prints: that is what Envoy does.
+// compileHeaderGetter parses a header command's argument, "NAME" or
+// "NAME?ALTERNATIVE", and returns a getter for that header. As in Envoy, an
+// empty header yields an empty string instead of an absent value, and a
+// repeated header yields its first value.
 func compileHeaderGetter(p token, newGetter func(name string) stringGetter) (stringGetter, error) {
 	name, alt, alternative := strings.Cut(strings.ToLower(p.arg), "?")
 	if !p.hasArg {
@@ -65,7 +69,9 @@ func compileHeaderGetter(p token, newGetter func(name string) stringGetter) (str
 	}, nil
 }
 
-// requestHeader takes what the record has from there, as its RequestHeader does.
+// requestHeaderGetter returns a getter for the named request header. Like
+// [telemetry.Record.RequestHeader], the getter prefers the record's own fields
+// for pseudo-headers, host and x-request-id.
 func requestHeaderGetter(name string, f headerLookup) stringGetter {
 	switch name {
 	case ":method":

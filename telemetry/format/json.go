@@ -14,13 +14,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// JSON is a compiled json_format: a tree of constants and formats. Immutable, usable by any number of goroutines.
+// JSON is a compiled json_format, which is a tree of constants and format
+// strings. It is immutable and safe for concurrent use.
 type JSON struct {
 	root      *objectNode
 	omitEmpty bool
 }
 
-// CompileJSON translates a json_format. Errors name the key and the operator.
+// CompileJSON compiles a json_format. An error names the key and the operator
+// that are invalid.
 func CompileJSON(s *structpb.Struct, o Options) (*JSON, error) {
 	root, err := compileObject(s, o)
 	if err != nil {
@@ -29,8 +31,10 @@ func CompileJSON(s *structpb.Struct, o Options) (*JSON, error) {
 	return &JSON{root: root, omitEmpty: o.OmitEmpty}, nil
 }
 
-// Append adds the object, without a line end. With OmitEmpty, keys whose value is absent, and objects that become empty by
-// that, are left out; the outermost object is always there.
+// Append formats r as a JSON object and appends it to dst, without a newline.
+// If [Options.OmitEmpty] was set, keys with absent values are omitted, as are
+// nested objects that become empty as a result. The outermost object is always
+// written.
 func (j *JSON) Append(dst []byte, r *telemetry.Record) []byte {
 	out, ok := j.root.append(dst, r, j.omitEmpty)
 	if !ok {
@@ -39,7 +43,9 @@ func (j *JSON) Append(dst []byte, r *telemetry.Record) []byte {
 	return out
 }
 
-// node is a value in the tree. append adds it as JSON; present is false when it is absent and may be left out.
+// A jsonNode is one value in a compiled json_format. Its append method appends
+// the value to dst as JSON. present is false if the value is absent and may be
+// omitted.
 type jsonNode interface {
 	append(dst []byte, r *telemetry.Record, omit bool) (out []byte, present bool)
 }
@@ -47,7 +53,7 @@ type jsonNode interface {
 type objectNode struct{ fields []objectField }
 
 type objectField struct {
-	key   string // quoted, with the colon
+	key   string // quoted and followed by a colon
 	value jsonNode
 }
 
@@ -149,8 +155,10 @@ func compileValue(v *structpb.Value, o Options) (jsonNode, error) {
 	return constantNode("null"), nil
 }
 
-// appendNumber prints whole numbers of 64 bits with all digits, others with as few as tell them apart. Envoy writes 1e+06 for a million,
-// which is the same number in JSON and worse to read.
+// appendNumber appends v to dst as a JSON number. Integers that fit in 64 bits
+// are printed in full, and other values with the fewest digits that identify
+// them. Envoy writes a million as 1e+06, which is the same JSON number but
+// harder to read.
 func appendNumber(dst []byte, v float64) []byte {
 	switch a := math.Abs(v); {
 	case math.IsNaN(v) || math.IsInf(v, 0):
@@ -165,8 +173,10 @@ func appendNumber(dst []byte, v float64) []byte {
 
 const hexDigits = "0123456789abcdef"
 
-// escape makes dst[start:] the inside of a JSON string, in place. Nearly always there is nothing to do. Text that is not UTF-8 has each
-// byte beyond ASCII as \u00XX, as in Envoy: a client must not be able to make a log line that is no JSON.
+// escapeJSONInPlace escapes dst[start:] for use inside a JSON string and
+// returns the resulting slice. In the common case nothing needs escaping. If
+// the bytes are not valid UTF-8, each non-ASCII byte is written as \u00XX, as
+// in Envoy, so that a client cannot cause a log line to be invalid JSON.
 func escapeJSONInPlace(dst []byte, start int) []byte {
 	clean := true
 	for _, c := range dst[start:] {
@@ -194,5 +204,6 @@ func escapeJSONInPlace(dst []byte, start int) []byte {
 	return dst[:start+n]
 }
 
-// shortEscapes are the escapes of two characters that Envoy writes.
+// shortEscapes maps a byte to the letter of the two-character JSON escape that
+// Envoy writes for it, or to 0 if there is none.
 var shortEscapes = [256]byte{'"': '"', '\\': '\\', '\b': 'b', '\f': 'f', '\n': 'n', '\r': 'r', '\t': 't'}

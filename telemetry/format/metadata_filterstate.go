@@ -22,7 +22,7 @@ var metadataSources = map[string]telemetry.MetadataSource{
 	"VIRTUAL_HOST":          telemetry.MetadataVirtualHost,
 }
 
-// anyMetadataOperator is %METADATA(SOURCE:namespace:key…)%.
+// compileMetadata compiles %METADATA(SOURCE:namespace:key…)%.
 func compileMetadata(p token, o Options) (operator, error) {
 	name, rest, _ := strings.Cut(p.arg, ":")
 	source, ok := metadataSources[name]
@@ -39,7 +39,9 @@ func compileMetadata(p token, o Options) (operator, error) {
 	return compileMetadataPath(source, rest, o)
 }
 
-// metadataOperator prints a value of Envoy metadata: text as it is, anything else as JSON.
+// compileMetadataPath returns an operator that prints the metadata value at
+// arg, which has the form "namespace:key…". A string is printed unchanged, and
+// any other value as JSON.
 func compileMetadataPath(source telemetry.MetadataSource, arg string, o Options) (operator, error) {
 	path := strings.Split(arg, ":")
 	if arg == "" {
@@ -62,7 +64,8 @@ func appendMetadataValue(dst []byte, v *structpb.Value) ([]byte, valueKind) {
 	case *structpb.Value_StringValue:
 		return append(dst, v.StringValue...), kindString
 	}
-	// Not a hot path: structs in logs are rare. A struct that cannot be marshalled (NaN, bad UTF-8) is absent, as in Envoy.
+	// This is not a hot path, because structs are rare in logs. A struct that
+	// cannot be marshaled (NaN, invalid UTF-8) is absent, as in Envoy.
 	out, err := v.MarshalJSON()
 	if err != nil {
 		return dst, kindAbsent
@@ -70,7 +73,8 @@ func appendMetadataValue(dst []byte, v *structpb.Value) ([]byte, valueKind) {
 	return append(dst, compactJSON(out)...), kindRawJSON
 }
 
-// compact removes the random blanks that protojson puts between tokens on purpose.
+// compactJSON removes, in place, the spaces that protojson deliberately inserts
+// at random between tokens.
 func compactJSON(b []byte) []byte {
 	out, quoted := b[:0], false
 	for i := 0; i < len(b); i++ {
@@ -90,8 +94,9 @@ func compactJSON(b []byte) []byte {
 	return out
 }
 
-// filterStateOperator is %FILTER_STATE(key:PLAIN|TYPED|FIELD:name)%; without a form it is TYPED. The peers are taken from
-// the record itself; anything else from its FilterState.
+// compileFilterState compiles %FILTER_STATE(key:PLAIN|TYPED|FIELD:name)%. The
+// default form is TYPED. Peer objects are read from the record's own fields,
+// and other objects from its FilterState.
 func compileFilterState(p token, _ Options) (operator, error) {
 	f := strings.SplitN(p.arg, ":", 3)
 	key, form, field := f[0], "TYPED", ""
@@ -131,7 +136,8 @@ func compileFilterState(p token, _ Options) (operator, error) {
 			return dst, kindAbsent
 		}
 		if form == "TYPED" {
-			// Text objects serialise as a protobuf StringValue, whose JSON is a quoted string.
+			// A string object is serialized as a protobuf StringValue, whose
+			// JSON form is a quoted string.
 			dst = append(dst, '"')
 			start := len(dst)
 			return append(escapeJSONInPlace(append(dst, v...), start), '"'), kindRawJSON
@@ -140,8 +146,10 @@ func compileFilterState(p token, _ Options) (operator, error) {
 	}, nil
 }
 
-// grpcStats is the protobuf form of the counts, in which a zero is left out and a number of 64 bits is text. Envoy's text and JSON differ in
-// the names.
+// grpcStatsOperator returns an operator that prints the gRPC message counts in
+// protobuf JSON form, which omits zeros and quotes 64-bit integers. requests
+// and responses are the JSON keys, which differ between Envoy's text and JSON
+// formats.
 func grpcStatsOperator(requests, responses string) operator {
 	return func(dst []byte, r *record) ([]byte, valueKind) {
 		start := len(dst)

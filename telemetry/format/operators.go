@@ -16,14 +16,21 @@ import (
 
 type record = telemetry.Record
 
-// built is the operator of one command, for the two places where it may stand.
+// A compiledCommand holds the operators of one format command, for use in text
+// and in JSON.
 type compiledCommand struct {
-	textOp    operator     // in text, and in JSON beside other text
-	jsonOp    operator     // alone in a JSON value
-	getString stringGetter // what text prints, of a command that prints a value as it is; else nil
+	// textOp is used in text formats, and in JSON values that also contain
+	// other text.
+	textOp operator
+	// jsonOp is used when the command is the entire JSON value.
+	jsonOp operator
+	// getString is a faster equivalent of textOp for a command that prints a
+	// string unchanged. It is nil for other commands.
+	getString stringGetter
 }
 
-// value is a text that a record has, or that is not there. Most of a log's line is made of these.
+// A stringGetter returns a string from a record and reports whether the string
+// is present. Most fields of an access log line are read this way.
 type stringGetter func(*record) (text string, ok bool)
 
 func (v stringGetter) appendTo(dst []byte, r *record) ([]byte, valueKind) {
@@ -44,7 +51,9 @@ func (v stringGetter) toCommand(max int) compiledCommand {
 	return b
 }
 
-// twofold are the operators that print something else in text than alone in a JSON value. They see to their length themselves.
+// dualFormCommands holds the builders of the commands whose output in text
+// differs from their output as a whole JSON value. These builders apply the
+// :LENGTH limit themselves.
 var dualFormCommands = map[string]func(token, Options) (compiledCommand, error){
 	"UPSTREAM_LOCAL_PORT":  upstreamPortBuilder(upstreamLocal, upstreamLocalInternal),
 	"UPSTREAM_REMOTE_PORT": upstreamPortBuilder(upstreamRemote, upstreamRemoteInternal),
@@ -68,7 +77,7 @@ var dualFormCommands = map[string]func(token, Options) (compiledCommand, error){
 		if err != nil {
 			return compiledCommand{}, err
 		}
-		o.Report = func(string) {} // the same notes again
+		o.Report = func(string) {} // do not repeat the same notes
 		typed, err := compileCEL(p, o, true)
 		return compiledCommand{
 			textOp: truncateOperator(plain, p.maxLen, false), jsonOp: truncateOperator(typed, p.maxLen, true),
@@ -76,7 +85,8 @@ var dualFormCommands = map[string]func(token, Options) (compiledCommand, error){
 	},
 }
 
-// build makes the operator of one command.
+// compileCommand compiles one command token. It returns an error if the command
+// is unknown or its argument is invalid.
 func compileCommand(p token, o Options) (compiledCommand, error) {
 	var op operator
 	if b := dualFormCommands[p.command]; b != nil {
@@ -102,7 +112,9 @@ func compileCommand(p token, o Options) (compiledCommand, error) {
 			return compiledCommand{}, errors.New("does not accept an argument")
 		}
 		op = plain
-	} else if p.command == "COALESCE" { // not in the table, which it reads
+	} else if p.command == "COALESCE" {
+		// COALESCE cannot be listed in operatorBuilders, because compiling it
+		// reads that table.
 		var err error
 		if op, err = compileCoalesce(p, o); err != nil {
 			return compiledCommand{}, err
@@ -122,7 +134,8 @@ func compileCommand(p token, o Options) (compiledCommand, error) {
 		nil
 }
 
-// Operators are the names of all operators, sorted, those that print nothing here included.
+// Operators returns the sorted names of all recognized operators, including
+// those that always print nothing in this proxy.
 func Operators() []string {
 	all := []string{"COALESCE"}
 	for _, names := range []iter.Seq[string]{
@@ -135,7 +148,9 @@ func Operators() []string {
 	return all
 }
 
-// limit cuts an operator's output to max bytes (:LENGTH); in JSON text alone is cut.
+// truncateOperator returns an operator that truncates the output of op to max
+// bytes, which implements :LENGTH. A negative max means no limit. If json is
+// true, only strings are truncated.
 func truncateOperator(op operator, max int, json bool) operator {
 	if max < 0 {
 		return op
@@ -150,7 +165,8 @@ func truncateOperator(op operator, max int, json bool) operator {
 	}
 }
 
-// str makes an operator of a text field; empty is absent.
+// stringOperator returns an operator that prints the string returned by get. An
+// empty string is treated as absent.
 func stringOperator(get func(*record) string) operator {
 	return func(dst []byte, r *record) ([]byte, valueKind) {
 		s := get(r)
@@ -161,7 +177,8 @@ func stringOperator(get func(*record) string) operator {
 	}
 }
 
-// underscored is str with blanks replaced, so that a reason stays one field of a text log.
+// underscoredOperator is like stringOperator but replaces whitespace with
+// underscores, so that the value remains a single field in a text log.
 func underscoredOperator(get func(*record) string) operator {
 	return func(dst []byte, r *record) ([]byte, valueKind) {
 		s := get(r)
@@ -184,7 +201,8 @@ func numberOperator(get func(*record) uint64) operator {
 	return func(dst []byte, r *record) ([]byte, valueKind) { return appendUint(dst, get(r)), kindRawJSON }
 }
 
-// appendUint is [strconv.AppendUint], quicker for what most counts and codes are: three digits at most.
+// appendUint appends v in decimal like [strconv.AppendUint], but is faster for
+// numbers of up to three digits, which covers most counts and status codes.
 func appendUint(dst []byte, v uint64) []byte {
 	switch {
 	case v < 10:
@@ -197,7 +215,8 @@ func appendUint(dst []byte, v uint64) []byte {
 	return strconv.AppendUint(dst, v, 10)
 }
 
-// fields are the commands without an argument whose value is a text in the record; empty is absent.
+// recordFieldCommands holds the commands that have no argument and print a
+// string field of the record. An empty string is treated as absent.
 var recordFieldCommands = map[string]stringGetter{
 	"PROTOCOL":          func(r *record) (string, bool) { return nonEmpty(string(r.Protocol)) },
 	"UPSTREAM_PROTOCOL": func(r *record) (string, bool) { return nonEmpty(string(r.UpstreamProtocol)) },
@@ -222,7 +241,8 @@ var recordFieldCommands = map[string]stringGetter{
 
 func nonEmpty(s string) (string, bool) { return s, s != "" }
 
-// plainOperators are the other commands without an argument.
+// noArgOperators holds the operators of the commands that have no argument and
+// are not in recordFieldCommands.
 var noArgOperators = map[string]operator{
 	"RESPONSE_CODE":  numberOperator(func(r *record) uint64 { return uint64(r.ResponseCode) }),
 	"BYTES_RECEIVED": numberOperator(func(r *record) uint64 { return r.BytesReceived }),
@@ -240,22 +260,24 @@ var noArgOperators = map[string]operator{
 	"RESPONSE_TX_DURATION": millisOperator(func(r *record) telemetry.Millis {
 		return r.Timing.DownstreamLastTx.After(r.Timing.UpstreamFirstRx)
 	}),
-	"ROUNDTRIP_DURATION":                      appendAbsent, // HTTP/3 only, in Envoy too
-	"BYTES_RETRANSMITTED":                     appendZero,   // likewise
-	"PACKETS_RETRANSMITTED":                   appendZero,
-	"DOWNSTREAM_CX_RTT":                       appendAbsent, // likewise
-	"DOWNSTREAM_HANDSHAKE_DURATION":           appendAbsent, // of TCP sessions on a TLS listener, which a waypoint has not
+	"ROUNDTRIP_DURATION":    appendAbsent, // HTTP/3 only, as in Envoy
+	"BYTES_RETRANSMITTED":   appendZero,   // HTTP/3 only, as in Envoy
+	"PACKETS_RETRANSMITTED": appendZero,
+	"DOWNSTREAM_CX_RTT":     appendAbsent, // HTTP/3 only, as in Envoy
+	// This applies only to TCP sessions on a TLS listener, which a waypoint
+	// does not have.
+	"DOWNSTREAM_HANDSHAKE_DURATION":           appendAbsent,
 	"UPSTREAM_CONNECTION_POOL_READY_DURATION": millisOperator((*record).PoolReady),
 	"CONNECTION_ID":                           numberOperator(func(r *record) uint64 { return r.ConnectionID }),
 	"STREAM_ID":                               streamIDOperator,
 	"UNIQUE_ID":                               appendUniqueID,
 	"ACCESS_LOG_TYPE":                         appendAccessLogType,
-	"CUSTOM_FLAGS":                            appendEmpty, // no filter sets any
+	"CUSTOM_FLAGS":                            appendEmpty, // no filter sets custom flags
 	"ROUTE_RESOLUTION_COUNT":                  numberOperator(func(r *record) uint64 { return uint64(r.Routings) }),
 	"UPSTREAM_CONNECTION_ID":                  appendUpstreamConnID,
 	"UPSTREAM_CONNECTION_IDS_ATTEMPTED":       appendUpstreamConnIDs,
 	"LOCAL_REPLY_BODY":                        appendLocalReplyBody,
-	"VIRTUAL_CLUSTER_NAME":                    appendAbsent, // istiod makes none
+	"VIRTUAL_CLUSTER_NAME":                    appendAbsent, // istiod configures none
 
 	"UPSTREAM_TRANSPORT_FAILURE_REASON": underscoredOperator(func(r *record) string {
 		return r.UpstreamTransportFailureReason
@@ -305,22 +327,25 @@ var noArgOperators = map[string]operator{
 	"DOWNSTREAM_LOCAL_PORT":     addressOperator(onlyPort, downstreamLocal),
 	"DOWNSTREAM_REMOTE_ADDRESS": addressOperator(withPort, downstreamRemote),
 	"DOWNSTREAM_REMOTE_PORT":    addressOperator(onlyPort, downstreamRemote),
-	// Inside a tunnel Envoy prints envoy://internal_client_address/ and envoy://main_internal/ here, which tells nobody anything.
-	"DOWNSTREAM_DIRECT_REMOTE_ADDRESS":            addressOperator(withPort, directRemote),
-	"DOWNSTREAM_DIRECT_REMOTE_PORT":               addressOperator(onlyPort, directRemote),
-	"DOWNSTREAM_DIRECT_LOCAL_ADDRESS":             addressOperator(withPort, downstreamLocal),
-	"DOWNSTREAM_DIRECT_LOCAL_PORT":                addressOperator(onlyPort, downstreamLocal),
-	"DOWNSTREAM_LOCAL_ADDRESS_ENDPOINT_ID":        appendEmpty, // of IP addresses, which these always are
+	// Inside a tunnel, Envoy prints envoy://internal_client_address/ and
+	// envoy://main_internal/ for these operators, which is not useful.
+	"DOWNSTREAM_DIRECT_REMOTE_ADDRESS": addressOperator(withPort, directRemote),
+	"DOWNSTREAM_DIRECT_REMOTE_PORT":    addressOperator(onlyPort, directRemote),
+	"DOWNSTREAM_DIRECT_LOCAL_ADDRESS":  addressOperator(withPort, downstreamLocal),
+	"DOWNSTREAM_DIRECT_LOCAL_PORT":     addressOperator(onlyPort, downstreamLocal),
+	// Downstream addresses are always IP addresses, which have no endpoint ID.
+	"DOWNSTREAM_LOCAL_ADDRESS_ENDPOINT_ID":        appendEmpty,
 	"DOWNSTREAM_DIRECT_LOCAL_ADDRESS_ENDPOINT_ID": appendEmpty,
 
-	// Inside a tunnel there is no TLS of its own: Envoy prints "-" for all of these. The identities are those of the HBONE
-	// connection, which is what whoever asks for them wants to see.
+	// The connection inside a tunnel has no TLS, so Envoy prints "-" for all of
+	// these operators. This proxy prints the identities of the HBONE
+	// connection, because those are the ones that users of the operators want.
 	"DOWNSTREAM_PEER_URI_SAN": peerURISANOperator(),
 
 	"DOWNSTREAM_TLS_VERSION":                 downstreamTLSOperator((*telemetry.TLS).Version),
 	"DOWNSTREAM_TLS_CIPHER":                  downstreamTLSOperator(tlsCipherName),
 	"DOWNSTREAM_TLS_GROUP":                   downstreamTLSOperator(tlsGroupName),
-	"DOWNSTREAM_TLS_SESSION_ID":              appendAbsent, // TLS 1.3 has none
+	"DOWNSTREAM_TLS_SESSION_ID":              appendAbsent, // TLS 1.3 has no session IDs
 	"DOWNSTREAM_PEER_SUBJECT":                peerCertOperator(certSubject),
 	"DOWNSTREAM_PEER_ISSUER":                 peerCertOperator(certIssuer),
 	"DOWNSTREAM_PEER_SERIAL":                 peerCertOperator(certSerial),
@@ -340,7 +365,7 @@ var noArgOperators = map[string]operator{
 	"UPSTREAM_TLS_VERSION":    upstreamTLSOperator((*telemetry.TLS).Version),
 	"UPSTREAM_TLS_CIPHER":     upstreamTLSOperator(tlsCipherName),
 	"UPSTREAM_TLS_GROUP":      upstreamTLSOperator(tlsGroupName),
-	"UPSTREAM_TLS_SESSION_ID": appendAbsent, // TLS 1.3 has none
+	"UPSTREAM_TLS_SESSION_ID": appendAbsent, // TLS 1.3 has no session IDs
 	"UPSTREAM_PEER_SUBJECT":   upstreamCertOperator(certSubject),
 	"UPSTREAM_PEER_ISSUER":    upstreamCertOperator(certIssuer),
 	"UPSTREAM_PEER_CERT":      upstreamCertOperator(telemetry.PEMText),
@@ -351,8 +376,12 @@ var noArgOperators = map[string]operator{
 	"UPSTREAM_PEER_IP_SAN":  upstreamCertOperator(certIPSANs),
 }
 
-// closeType is how a connection ended. Of a request it is "Normal", since its line is written while the connections go on, and so is that
-// of a session to its endpoint, which the proxy ends. How a session's client ended is not known.
+// closeTypeOperator returns an operator that prints how a connection was
+// closed. It prints "Normal" if hasValue returns true, and is absent otherwise.
+//
+// For an HTTP request, the connections are still open when the line is written.
+// For a TCP session, the proxy itself closes the upstream connection, and the
+// way in which the client closed its connection is unknown.
 func closeTypeOperator(hasValue func(*record) bool) operator {
 	return func(dst []byte, r *record) ([]byte, valueKind) {
 		if !hasValue(r) {
@@ -367,7 +396,8 @@ func headerBytesSent(r *record) uint64             { return r.HeaderBytesSent }
 func upstreamHeaderBytesReceived(r *record) uint64 { return r.UpstreamHeaderBytesReceived }
 func upstreamHeaderBytesSent(r *record) uint64     { return r.UpstreamHeaderBytesSent }
 
-// argumentOperators are the commands that need an argument, or may have one.
+// operatorBuilders maps each command that requires or accepts an argument to
+// the function that compiles it.
 var operatorBuilders = map[string]func(token, Options) (operator, error){
 	"PATH":                  compilePath,
 	"RESPONSE_CODE_DETAILS": compileResponseCodeDetails,
@@ -411,14 +441,16 @@ var operatorBuilders = map[string]func(token, Options) (operator, error){
 	},
 	"METADATA": compileMetadata,
 	"CEL":      func(p token, o Options) (operator, error) { return compileCEL(p, o, false) },
-	// Of connections to endpoints; Envoy has it in the router's own log alone.
+	// This is the filter state of upstream connections. Envoy provides it only
+	// in the router's upstream log.
 	"UPSTREAM_FILTER_STATE": func(p token, o Options) (operator, error) {
 		_, err := compileFilterState(p, o)
 		return appendAbsent, err
 	},
 }
 
-// envoyOnly are the operators of Envoy 1.40 that are not built here.
+// unsupportedCommands is the set of Envoy 1.40 operators that this package does
+// not implement.
 var unsupportedCommands = func() map[string]bool {
 	m := map[string]bool{}
 	for _, name := range strings.Fields(`
@@ -436,10 +468,14 @@ func compileEnvironment(p token, o Options) (compiledCommand, error) {
 	if p.arg == "" {
 		return compiledCommand{}, errors.New("requires a variable name: ENVIRONMENT(NAME)")
 	}
-	op := constantOperator("-") // Envoy's value of a variable that is not set, in JSON and with omit_empty_values, too
+	// Envoy prints "-" for an unset variable, even in JSON and with
+	// omit_empty_values.
+	op := constantOperator("-")
 	if o.Env != nil {
 		if v, ok := o.Env(p.arg); ok {
-			op = truncateOperator(constantOperator(v), p.maxLen, false) // constant for the life of the process, so it is read once
+			// The environment is constant for the life of the process, so it is
+			// read only once.
+			op = truncateOperator(constantOperator(v), p.maxLen, false)
 		}
 	}
 	return compiledCommand{textOp: op, jsonOp: op}, nil
@@ -472,7 +508,7 @@ func firstNonEmpty(a, b string) string {
 
 func compilePath(p token, _ Options) (operator, error) {
 	query, source, _ := strings.Cut(p.arg, ":")
-	source, _, _ = strings.Cut(source, ":") // Envoy passes over the rest
+	source, _, _ = strings.Cut(source, ":") // Envoy ignores the rest
 	query, source = firstNonEmpty(query, "WQ"), firstNonEmpty(source, "ORIG_OR_PATH")
 	if query != "WQ" && query != "NQ" {
 		return nil, fmt.Errorf("invalid argument %q: expected WQ or NQ", query)
@@ -503,7 +539,9 @@ func compilePath(p token, _ Options) (operator, error) {
 	}, nil
 }
 
-// detailsOperator is %RESPONSE_CODE_DETAILS(ALLOW_WHITESPACES)%; any other argument has no effect, as in Envoy.
+// compileResponseCodeDetails compiles %RESPONSE_CODE_DETAILS%. Whitespace is
+// replaced with underscores unless the argument is ALLOW_WHITESPACES. Any other
+// argument is ignored, as in Envoy.
 func compileResponseCodeDetails(p token, _ Options) (operator, error) {
 	get := func(r *record) string { return r.ResponseCodeDetails }
 	if p.arg == "ALLOW_WHITESPACES" {
@@ -512,7 +550,8 @@ func compileResponseCodeDetails(p token, _ Options) (operator, error) {
 	return underscoredOperator(get), nil
 }
 
-// grpcNames are the status names in the three forms that GRPC_STATUS can print.
+// grpcStatusNames holds the CAMEL_STRING and SNAKE_STRING names that
+// %GRPC_STATUS% prints, indexed by gRPC status code.
 var grpcStatusNames = [...]struct{ camel, snake string }{
 	{"OK", "OK"}, {"Canceled", "CANCELLED"}, {"Unknown", "UNKNOWN"}, {"InvalidArgument", "INVALID_ARGUMENT"},
 	{"DeadlineExceeded", "DEADLINE_EXCEEDED"}, {"NotFound", "NOT_FOUND"}, {"AlreadyExists", "ALREADY_EXISTS"},
@@ -539,7 +578,8 @@ func compileGRPCStatus(p token, _ Options) (operator, error) {
 		case form == "NUMBER":
 			return strconv.AppendInt(dst, int64(code), 10), kindRawJSON
 		case code < 0 || code >= len(grpcStatusNames):
-			return strconv.AppendInt(dst, int64(code), 10), kindString // no name; Envoy prints the number
+			// No name; Envoy prints the number.
+			return strconv.AppendInt(dst, int64(code), 10), kindString
 		case form == "SNAKE_STRING":
 			return append(dst, grpcStatusNames[code].snake...), kindString
 		}

@@ -9,17 +9,20 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// Line is a compiled format of either kind.
+// A Line is a compiled text or JSON format. Its Append method formats a record
+// and appends the result to dst.
 type Line interface {
 	Append(dst []byte, r *telemetry.Record) []byte
 }
 
-// FromProto compiles envoy.config.core.v3.SubstitutionFormatString. Text is taken as it is; a JSON line ends in a newline,
-// as in Envoy. omit_empty_values overrides o.OmitEmpty.
+// FromProto compiles an envoy.config.core.v3.SubstitutionFormatString. As in
+// Envoy, a text format is used unchanged, and a JSON format is followed by a
+// newline. omit_empty_values overrides o.OmitEmpty.
 //
-// The list of formatter extensions is not consulted: an operator that one of them would add is either built in here
-// (REQ_WITHOUT_QUERY, METADATA) or refused by name. json_format_options.sort_properties makes no difference: Envoy's JSON
-// is sorted with and without it.
+// The list of formatter extensions is ignored. An operator that an extension
+// would add is either built in (REQ_WITHOUT_QUERY, METADATA) or rejected by
+// name. json_format_options.sort_properties is also ignored, because Envoy
+// sorts JSON keys either way.
 func FromProto(s *corev3.SubstitutionFormatString, o Options) (Line, error) {
 	o.OmitEmpty = s.GetOmitEmptyValues()
 	switch s.GetFormat().(type) {
@@ -41,7 +44,8 @@ func FromProto(s *corev3.SubstitutionFormatString, o Options) (Line, error) {
 	return nil, errors.New("format: text_format, text_format_source or json_format is required")
 }
 
-// line keeps a nil *Format from becoming a Line that is not nil.
+// formatAsLine converts the results of [Compile] to a Line. On error it returns
+// a nil Line instead of a Line that holds a nil *Format.
 func formatAsLine(f *Format, err error) (Line, error) {
 	if err != nil {
 		return nil, err
@@ -49,10 +53,11 @@ func formatAsLine(f *Format, err error) (Line, error) {
 	return f, nil
 }
 
-// NewlineJSON is j with a line end after each object.
+// NewlineJSON returns a Line that appends j's JSON object followed by a
+// newline.
 func NewlineJSON(j *JSON) Line { return jsonLine{j} }
 
-// IsJSON tells whether a line is a JSON object with a line end.
+// IsJSON reports whether l produces a JSON object followed by a newline.
 func IsJSON(l Line) bool { _, ok := l.(jsonLine); return ok }
 
 type jsonLine struct{ *JSON }

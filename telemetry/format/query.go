@@ -7,15 +7,18 @@ import (
 	"strings"
 )
 
-// queryOf is the query of the path, without its question mark.
+// rawQuery returns the query string of the request path, without the question
+// mark. ok is false if the path has no query.
 func rawQuery(r *record) (query string, ok bool) {
 	path, _ := r.RequestHeader(":path")
 	_, query, ok = strings.Cut(path, "?")
 	return query, ok
 }
 
-// queryParam is %QUERY_PARAM(name)%: the first value of that name, percent-decoded. In text control characters stay encoded: a client could
-// write lines of its own into the log, as it can into Envoy's.
+// compileQueryParam compiles %QUERY_PARAM(name)%, which prints the first value
+// of the named parameter, percent-decoded. In text formats, control characters
+// stay encoded. Otherwise a client could inject lines into the log, as it can
+// with Envoy.
 func compileQueryParam(p token, _ Options) (compiledCommand, error) {
 	if p.arg == "" {
 		return compiledCommand{}, errors.New("the operator requires a query parameter name in parentheses")
@@ -39,7 +42,8 @@ func compileQueryParam(p token, _ Options) (compiledCommand, error) {
 	return compiledCommand{textOp: value(false), jsonOp: value(true)}, nil
 }
 
-// queryParams is %QUERY_PARAMS(ORIG)%, the query as it is, or %QUERY_PARAMS(DECODED)%.
+// compileQueryParams compiles %QUERY_PARAMS(ORIG)%, which prints the query
+// unchanged, and %QUERY_PARAMS(DECODED)%, which percent-decodes it.
 func compileQueryParams(p token, _ Options) (operator, error) {
 	switch p.arg {
 	case "", "ORIG", "DECODED":
@@ -58,8 +62,10 @@ func compileQueryParams(p token, _ Options) (operator, error) {
 	}, nil
 }
 
-// appendReadable decodes the characters that cannot be mistaken for something else, as Envoy does: letters, digits and most signs. A
-// percent sign that two other characters follow is left out.
+// appendSafelyDecoded appends s to dst and percent-decodes only unambiguous
+// characters: letters, digits and most punctuation. A percent sign followed by
+// two characters that are not a valid hexadecimal number is dropped. This
+// matches Envoy.
 func appendSafelyDecoded(dst []byte, s string) []byte {
 	for i := 0; i < len(s); i++ {
 		if s[i] != '%' || i+2 >= len(s) {
@@ -79,7 +85,9 @@ func appendSafelyDecoded(dst []byte, s string) []byte {
 	return dst
 }
 
-// decoded removes percent-encoding, that of control characters if they are wanted; a percent sign that begins none stays.
+// percentDecode returns s with percent-encoding removed. Control characters
+// stay encoded unless decodeControls is true. A percent sign that does not
+// start a valid escape is kept.
 func percentDecode(s string, decodeControls bool) string {
 	if !strings.Contains(s, "%") {
 		return s
@@ -98,8 +106,10 @@ func percentDecode(s string, decodeControls bool) string {
 	return string(out)
 }
 
-// sni is the name that a TLS client asked for. As in Envoy, one that can be no host's is marked, and characters that hosts do not have are replaced:
-// a client can't write into the log.
+// sanitizedSNI returns the server name that a TLS client requested. As in
+// Envoy, a name with characters that are invalid in a host name gets the prefix
+// "invalid:", and those characters are replaced with underscores. This prevents
+// log injection.
 func sanitizedSNI(r *record) string {
 	name := r.RequestedServerName
 	if strings.IndexFunc(name, isInvalidHostChar) < 0 {
@@ -118,7 +128,8 @@ func isInvalidHostChar(c rune) bool {
 	return (c < 'a' || c > 'z') && (c < 'A' || c > 'Z') && (c < '0' || c > '9') && c != '-' && c != '.' && c != '_'
 }
 
-// serverName is %REQUESTED_SERVER_NAME(X:Y)%: the SNI, or the host that was asked for.
+// compileRequestedServerName compiles %REQUESTED_SERVER_NAME(X:Y)%, which
+// prints the SNI or the request's host, as selected by the argument.
 func compileRequestedServerName(p token, _ Options) (operator, error) {
 	which, source, _ := strings.Cut(p.arg, ":")
 	var names []string

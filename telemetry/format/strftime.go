@@ -9,20 +9,22 @@ import (
 	"time"
 )
 
-// timeStep appends one part of a formatted time.
+// A timeStep appends one part of a formatted time to a byte slice.
 type timeStep func([]byte, time.Time) []byte
 
-// layout is a conversion that is one of Go's layouts.
+// layoutStep returns a step that formats the time with the Go layout l.
 func layoutStep(l string) timeStep {
 	return func(dst []byte, t time.Time) []byte { return t.AppendFormat(dst, l) }
 }
 
-// count is a conversion that is a number of at least so many digits.
+// zeroPaddedStep returns a step that prints the number returned by get, padded
+// with zeros to at least n digits.
 func zeroPaddedStep(n int, get func(time.Time) int) timeStep {
 	return func(dst []byte, t time.Time) []byte { return appendZeroPadded(dst, get(t), n) }
 }
 
-// blank is a number of two places, the first of which may be a blank.
+// spacePaddedStep returns a step that prints the number returned by get, padded
+// with a leading space to two characters.
 func spacePaddedStep(get func(time.Time) int) timeStep {
 	return func(dst []byte, t time.Time) []byte {
 		v := get(t)
@@ -33,7 +35,8 @@ func spacePaddedStep(get func(time.Time) int) timeStep {
 	}
 }
 
-// conversions are those of the C library's strftime, in the C locale.
+// strftimeConversions maps each conversion character of the C library's
+// strftime to its implementation in the C locale.
 var strftimeConversions = map[byte]timeStep{
 	'a': layoutStep("Mon"), 'A': layoutStep("Monday"), 'b': layoutStep("Jan"), 'h': layoutStep("Jan"),
 	'B': layoutStep("January"),
@@ -63,9 +66,14 @@ func literalStep(s string) timeStep {
 	return func(dst []byte, _ time.Time) []byte { return append(dst, s...) }
 }
 
-// compileTime reads a format of strftime, with the additions of Envoy and of the library that it uses: %s (seconds since the epoch),
-// %f (nanoseconds), %3f (the first three digits), %E3S and %E*S (seconds with a fraction), %E4Y, %Ez and %:z (+00:00), %ET. What is no
-// conversion prints as it stands, as in Envoy.
+// compileTimeFormat compiles a strftime format. As in Envoy, an unknown
+// conversion is printed literally. The following extensions of Envoy and its
+// time library are supported:
+//   - %s: seconds since the epoch
+//   - %f: nanoseconds, and %3f for their first three digits
+//   - %E3S and %E*S: seconds with a fraction
+//   - %Ez and %:z: the zone offset, such as +00:00
+//   - %E4Y and %ET
 func compileTimeFormat(format string) ([]timeStep, error) {
 	var steps []timeStep
 	for format != "" {
@@ -80,7 +88,8 @@ func compileTimeFormat(format string) ([]timeStep, error) {
 		switch {
 		case step != nil:
 		case strings.HasPrefix(strings.TrimLeft(rest, "-_0^#123456789EO"), "n"):
-			return nil, errors.New("time format: %n is not allowed because it inserts a line break") // Envoy refuses it, too
+			// Envoy rejects it too.
+			return nil, errors.New("time format: %n is not allowed because it inserts a line break")
 		default:
 			step = literalStep("%" + rest[:n])
 		}
@@ -90,7 +99,9 @@ func compileTimeFormat(format string) ([]timeStep, error) {
 	return steps, nil
 }
 
-// timeConversion reads one conversion behind its percent sign; nil with the length of what is none.
+// parseConversion parses the strftime conversion at the start of s, which
+// begins just after the percent sign. It returns the step and the number of
+// bytes consumed. The step is nil if those bytes are not a valid conversion.
 func parseConversion(s string) (timeStep, int) {
 	if s == "" {
 		return nil, 0
@@ -107,7 +118,7 @@ func parseConversion(s string) (timeStep, int) {
 		return fractionStep(int(c - '0')), 2
 	case c == 'E':
 		return parseExtendedConversion(s)
-	case c == 'O' && strftimeConversions[next] != nil: // other digits, which the C locale has not
+	case c == 'O' && strftimeConversions[next] != nil: // the C locale has no alternative digits
 		return strftimeConversions[next], 2
 	case c == ':':
 		return parseZoneOffset(s)
@@ -115,7 +126,9 @@ func parseConversion(s string) (timeStep, int) {
 	return parsePaddedConversion(s)
 }
 
-// offset reads %:z, %::z and %:::z: a time zone's offset with colons, in the last form with as few parts as it has.
+// parseZoneOffset parses the conversions %:z, %::z and %:::z, which print the
+// time zone offset with colons. The last form omits the minutes if they are
+// zero. The results are those of parseConversion.
 func parseZoneOffset(s string) (timeStep, int) {
 	switch {
 	case strings.HasPrefix(s, ":z"):
@@ -134,14 +147,17 @@ func parseZoneOffset(s string) (timeStep, int) {
 	return nil, 1
 }
 
-// padded reads a conversion with a flag, a width or both, as the GNU C library has them: %-d, %_H, %^a, %5Y.
+// parsePaddedConversion parses a conversion that has a GNU C library flag, a
+// width or both, such as %-d, %_H, %^a or %5Y. The results are those of
+// parseConversion.
 func parsePaddedConversion(s string) (timeStep, int) {
 	n, flag := 0, byte(0)
 	if strings.IndexByte("-_0^#", s[0]) >= 0 {
 		n, flag = 1, s[0]
 	}
 	width := 0
-	for ; n < len(s) && s[n] >= '0' && s[n] <= '9' && width < 100; n++ { // beyond that nobody means a width
+	// Larger numbers are not plausible widths.
+	for ; n < len(s) && s[n] >= '0' && s[n] <= '9' && width < 100; n++ {
 		width = 10*width + int(s[n]-'0')
 	}
 	if n == len(s) || strftimeConversions[s[n]] == nil || s[n] == 'f' {
@@ -169,7 +185,8 @@ func parsePaddedConversion(s string) (timeStep, int) {
 	}, n + 1
 }
 
-// extended reads what begins with E.
+// parseExtendedConversion parses a conversion that starts with the E modifier,
+// such as %E3S or %Ez. The results are those of parseConversion.
 func parseExtendedConversion(s string) (timeStep, int) {
 	if len(s) > 2 && (s[2] == 'S' || s[2] == 'f') && (s[1] == '*' || s[1] >= '0' && s[1] <= '9') {
 		part := appendTrimmedFraction
@@ -200,8 +217,10 @@ func parseExtendedConversion(s string) (timeStep, int) {
 	return strftimeConversions[s[1]], 2
 }
 
-// flagged is a conversion with a flag of the GNU C library: without padding, padded with blanks or with zeros, in capitals or in the
-// other case, which is that of small letters for what has capitals alone.
+// applyFlag wraps step to apply a GNU C library strftime flag. '-' removes the
+// padding, '_' pads with spaces, '0' pads with zeros, and '^' converts to
+// uppercase. '#' swaps the case, which means lowercase for %p and %Z and
+// uppercase for other conversions.
 func applyFlag(flag, conversion byte, step timeStep) timeStep {
 	return func(dst []byte, t time.Time) []byte {
 		start := len(dst)
@@ -231,7 +250,8 @@ func applyFlag(flag, conversion byte, step timeStep) timeStep {
 	}
 }
 
-// fraction is the first n digits of the second's fraction.
+// fractionStep returns a step that prints the first n digits of the fractional
+// second.
 func fractionStep(n int) timeStep {
 	if n == 0 {
 		return literalStep("")
@@ -240,7 +260,8 @@ func fractionStep(n int) timeStep {
 	return func(dst []byte, t time.Time) []byte { return appendZeroPadded(dst, t.Nanosecond()/unit, n) }
 }
 
-// exact is the second's fraction without the zeros at its end.
+// appendTrimmedFraction appends the fractional second of t without trailing
+// zeros.
 func appendTrimmedFraction(dst []byte, t time.Time) []byte {
 	if t.Nanosecond() == 0 {
 		return dst
@@ -248,7 +269,8 @@ func appendTrimmedFraction(dst []byte, t time.Time) []byte {
 	return bytes.TrimRight(appendZeroPadded(dst, t.Nanosecond(), 9), "0")
 }
 
-// digits appends v with at least n digits.
+// appendZeroPadded appends v in decimal, padded with zeros to at least n
+// digits.
 func appendZeroPadded(dst []byte, v, n int) []byte {
 	for limit := pow10(n - 1); limit > 1 && v < limit; limit /= 10 {
 		dst = append(dst, '0')

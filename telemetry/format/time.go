@@ -5,8 +5,11 @@ import (
 	"time"
 )
 
-// timeOperator is %START_TIME(format)% and its kin: by default UTC with milliseconds, 2006-01-02T15:04:05.000Z, or with the
-// offset of the local zone. The argument is a format as compileTime reads it.
+// timeOperatorBuilder returns the builder for a time operator such as
+// %START_TIME(format)%. get selects the time, and local selects the local time
+// zone instead of UTC. The operator's argument is a format for
+// compileTimeFormat. The default format is 2006-01-02T15:04:05.000Z, with the
+// zone offset in place of Z for local time.
 func timeOperatorBuilder(local bool, get func(*record) (time.Time, bool)) func(token, Options) (operator, error) {
 	return func(p token, _ Options) (operator, error) {
 		layout := p.arg
@@ -42,13 +45,15 @@ func startTime(r *record) (time.Time, bool) { return r.Start, true }
 
 func emitTime(*record) (time.Time, bool) { return time.Now(), true }
 
-// clock writes the default format, 2006-01-02T15:04:05.000Z. It keeps the text of the second that it wrote last: a busy log has
-// thousands of lines in it. It may be used by any number of goroutines.
+// A timestampCache formats times in the default format,
+// 2006-01-02T15:04:05.000Z. It caches the string for the most recent second,
+// because a busy log has thousands of lines per second. It is safe for
+// concurrent use.
 type timestampCache struct{ last atomic.Pointer[cachedSecond] }
 
 type cachedSecond struct {
 	unix   int64
-	prefix string // up to the point
+	prefix string // up to and including the decimal point
 }
 
 func (c *timestampCache) appendTime(dst []byte, t time.Time) []byte {

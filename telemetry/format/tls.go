@@ -10,7 +10,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// handshake makes an operator of what a downstream TLS handshake proved; empty is absent.
+// downstreamTLSOperator returns an operator that prints a property of the
+// downstream TLS handshake. The value is absent if there was no handshake or
+// get returns "".
 func downstreamTLSOperator(get func(*telemetry.TLS) string) operator {
 	return stringOperator(func(r *record) string {
 		if r.TLS == nil || r.TLS.State == nil {
@@ -20,7 +22,8 @@ func downstreamTLSOperator(get func(*telemetry.TLS) string) operator {
 	})
 }
 
-// ofPeer makes an operator of the peer's certificate.
+// peerCertOperator returns an operator that prints a property of the downstream
+// peer's certificate.
 func peerCertOperator(get func(*x509.Certificate) string) operator {
 	return downstreamTLSOperator(func(t *telemetry.TLS) string {
 		if c := t.Peer(); c != nil {
@@ -30,7 +33,8 @@ func peerCertOperator(get func(*x509.Certificate) string) operator {
 	})
 }
 
-// ofChain joins a text of each certificate that the peer sent.
+// peerChainOperator returns an operator that prints a property of each
+// certificate that the downstream peer sent, separated by commas.
 func peerChainOperator(get func(*x509.Certificate) string) operator {
 	return downstreamTLSOperator(func(t *telemetry.TLS) string {
 		var all []string
@@ -41,7 +45,8 @@ func peerChainOperator(get func(*x509.Certificate) string) operator {
 	})
 }
 
-func certSubject(c *x509.Certificate) string   { return c.Subject.String() } // RFC 2253, as Envoy
+// RFC 2253, as in Envoy.
+func certSubject(c *x509.Certificate) string   { return c.Subject.String() }
 func certIssuer(c *x509.Certificate) string    { return c.Issuer.String() }
 func certSerial(c *x509.Certificate) string    { return telemetry.SerialText(c.SerialNumber) }
 func certDNSSANs(c *x509.Certificate) string   { return strings.Join(c.DNSNames, ",") }
@@ -70,7 +75,9 @@ func joinWithCommas[T any](list []T, s func(T) string) string {
 	return strings.Join(all, ",")
 }
 
-// peerURISAN is the peer's identity: that of the connection itself, or of the tunnel that it is in.
+// peerURISANOperator returns an operator that prints the downstream peer's
+// identity. It uses the TLS handshake of the connection itself if there is one,
+// and the identity of the enclosing tunnel otherwise.
 func peerURISANOperator() operator {
 	direct := downstreamTLSOperator(peerURISANs)
 	tunnel := stringOperator(func(r *record) string { return r.PeerPrincipal })
@@ -97,7 +104,9 @@ func tlsGroupName(t *telemetry.TLS) string {
 
 func tlsCipherName(t *telemetry.TLS) string { return tls.CipherSuiteName(t.State.CipherSuite) }
 
-// ofIssuer makes an operator of the certificate that signed the peer's, as it was verified.
+// issuerCertOperator returns an operator that prints a property of the
+// certificate that signed the downstream peer's certificate in the verified
+// chain.
 func issuerCertOperator(get func(*x509.Certificate) string) operator {
 	return downstreamTLSOperator(func(t *telemetry.TLS) string {
 		if chains := t.State.VerifiedChains; len(chains) > 0 && len(chains[0]) > 1 {
@@ -107,7 +116,8 @@ func issuerCertOperator(get func(*x509.Certificate) string) operator {
 	})
 }
 
-// linkTLS is what the endpoint's own handshake proved; nil without one.
+// upstreamConnTLS returns the result of the TLS handshake with the endpoint
+// itself, or nil if there was none.
 func upstreamConnTLS(r *record) *telemetry.TLS {
 	if r.Link == nil {
 		return nil
@@ -117,7 +127,9 @@ func upstreamConnTLS(r *record) *telemetry.TLS {
 
 func downstreamConnTLS(r *record) *telemetry.TLS { return r.TLS }
 
-// upstreamTLS makes an operator of it; empty is absent.
+// upstreamTLSOperator returns an operator that prints a property of the TLS
+// handshake with the endpoint. The value is absent if there was no handshake or
+// get returns "".
 func upstreamTLSOperator(get func(*telemetry.TLS) string) operator {
 	return stringOperator(func(r *record) string {
 		if t := upstreamConnTLS(r); t != nil {
@@ -127,7 +139,8 @@ func upstreamTLSOperator(get func(*telemetry.TLS) string) operator {
 	})
 }
 
-// ofUpstreamPeer makes an operator of the endpoint's certificate.
+// upstreamCertOperator returns an operator that prints a property of the
+// endpoint's certificate.
 func upstreamCertOperator(get func(*x509.Certificate) string) operator {
 	return upstreamTLSOperator(func(t *telemetry.TLS) string {
 		if c := t.Peer(); c != nil {
@@ -140,7 +153,10 @@ func upstreamCertOperator(get func(*x509.Certificate) string) operator {
 func certNotBefore(c *x509.Certificate) time.Time { return c.NotBefore }
 func certNotAfter(c *x509.Certificate) time.Time  { return c.NotAfter }
 
-// validity is …_PEER_CERT_V_START and …_V_END, with a time format as that of START_TIME.
+// certValidityBuilder returns the builder for an operator that prints the start
+// or end of a peer certificate's validity, such as
+// %DOWNSTREAM_PEER_CERT_V_START%. The operator accepts the same time formats as
+// %START_TIME%.
 func certValidityBuilder(
 	getTLS func(*record) *telemetry.TLS, get func(*x509.Certificate) time.Time,
 ) func(token, Options) (operator, error) {

@@ -8,11 +8,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// clientCertKeys are what an element of x-forwarded-client-cert may hold.
+// xfccKeys lists the keys that an element of the x-forwarded-client-cert header
+// may contain.
 var xfccKeys = []string{"by", "hash", "cert", "chain", "subject", "uri", "dns"}
 
-// clientCert is %XFCC_VALUE(key)%: one value of x-forwarded-client-cert, the first of that key in the first element that has one. A value
-// may be in quotes, in which a backslash stands before a quote.
+// compileXFCCValue compiles %XFCC_VALUE(key)%, which prints the first non-empty
+// value of key in the x-forwarded-client-cert header. A value may be quoted,
+// with embedded quotes escaped by a backslash.
 func compileXFCCValue(p token, _ Options) (operator, error) {
 	key := strings.ToLower(p.arg)
 	if !slices.Contains(xfccKeys, key) {
@@ -35,7 +37,9 @@ func compileXFCCValue(p token, _ Options) (operator, error) {
 	}, nil
 }
 
-// clientCertValue reads a value up to its separator.
+// cutXFCCValue parses the possibly quoted x-forwarded-client-cert value at the
+// start of s. It returns the unquoted value and the rest of s after the
+// separator.
 func cutXFCCValue(s string) (value, rest string) {
 	if !strings.HasPrefix(s, `"`) {
 		end := strings.IndexAny(s, ";,")
@@ -54,5 +58,5 @@ func cutXFCCValue(s string) (value, rest string) {
 		}
 		b.WriteByte(s[i])
 	}
-	return "", "" // the quotes do not end
+	return "", "" // unterminated quoted value
 }

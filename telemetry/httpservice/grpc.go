@@ -16,18 +16,20 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// GRPC is a connection to a collector that speaks gRPC. It is there as soon as it is used, and dials again within [LongestRetry].
+// GRPC is a gRPC client connection to a collector. It connects on first use.
+// After a failure it reconnects with a backoff of at most [LongestRetry].
 type GRPC struct {
 	*grpc.ClientConn
 	lastConn atomic.Pointer[net.Conn]
 }
 
-// NewGRPC makes one that dials nothing yet.
+// NewGRPC returns a client connection that uses dial to connect and sends
+// authority as the :authority header. It does not connect until the first call.
 func NewGRPC(authority string, dial Dialer) (*GRPC, error) {
 	g := &GRPC{}
 	var err error
 	g.ClientConn, err = grpc.NewClient("passthrough:///collector",
-		grpc.WithTransportCredentials(insecure.NewCredentials()), // TLS is the dialer's
+		grpc.WithTransportCredentials(insecure.NewCredentials()), // the dialer handles TLS
 		grpc.WithAuthority(authority),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
 			c, err := dial(ctx)
@@ -37,7 +39,8 @@ func NewGRPC(authority string, dial Dialer) (*GRPC, error) {
 			return c, err
 		}),
 		grpc.WithNoProxy(),
-		// By itself gRPC would wait up to two minutes before it looks whether a collector is back.
+		// With its default backoff, gRPC would wait up to two minutes before
+		// reconnecting to a collector.
 		grpc.WithConnectParams(grpc.ConnectParams{MinConnectTimeout: DefaultTimeout, Backoff: backoff.Config{
 			BaseDelay: FirstRetry, Multiplier: 2, Jitter: 0.2, MaxDelay: LongestRetry,
 		}}),
@@ -45,17 +48,20 @@ func NewGRPC(authority string, dial Dialer) (*GRPC, error) {
 	return g, err
 }
 
-// Remote is a collector that a configuration names by a GrpcService. Its connection is made when it is needed, and again after Close. One goroutine uses it.
+// A Remote is a collector that is configured by an Envoy GrpcService. Its
+// connection is created on demand, including after [Remote.Close]. It is not
+// safe for concurrent use.
 type Remote struct {
 	Headers metadata.MD
-	Timeout time.Duration // of one request
+	Timeout time.Duration // time limit for one request
 
 	authority string
 	dial      Dialer
-	conn      *GRPC // nil: none
+	conn      *GRPC // nil if not connected
 }
 
-// NewRemote finds its way from a GrpcService. The error names the field.
+// NewRemote returns a Remote for the collector that s specifies. Only
+// envoy_grpc is supported. An error names the invalid field.
 func NewRemote(s *corev3.GrpcService, o Options) (*Remote, error) {
 	e := s.GetEnvoyGrpc()
 	switch {
@@ -80,7 +86,8 @@ func NewRemote(s *corev3.GrpcService, o Options) (*Remote, error) {
 	return r, nil
 }
 
-// Conn returns the connection.
+// Conn returns the gRPC connection to the collector, and creates it if
+// necessary.
 func (r *Remote) Conn() (*GRPC, error) {
 	var err error
 	if r.conn == nil {
@@ -89,7 +96,8 @@ func (r *Remote) Conn() (*GRPC, error) {
 	return r.conn, err
 }
 
-// Close ends the connection, on which nothing is any more.
+// Close closes the connection, if there is one. No calls may be in flight on
+// it.
 func (r *Remote) Close() {
 	if r.conn != nil {
 		_ = r.conn.Close()
@@ -97,9 +105,11 @@ func (r *Remote) Close() {
 	}
 }
 
-// Renew is for a collector that has not answered in time: it may never. The next call takes a new connection, perhaps to another endpoint.
+// Renew closes the current transport connection, so that the next call dials
+// again and may reach another endpoint. Call it after a timeout, because the
+// collector may never respond on that connection.
 func (g *GRPC) Renew() {
 	if c := g.lastConn.Swap(nil); c != nil {
-		_ = (*c).Close() // it fails if it is closed already
+		_ = (*c).Close() // fails only if already closed
 	}
 }

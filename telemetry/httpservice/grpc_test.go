@@ -12,7 +12,8 @@ import (
 	"google.golang.org/grpc"
 )
 
-// However long a collector has been away, it is looked for again within two seconds.
+// TestGRPCReconnectBackoffIsCapped verifies that the client redials about every
+// two seconds, however long the collector has been down.
 func TestGRPCReconnectBackoffIsCapped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var tries []time.Time

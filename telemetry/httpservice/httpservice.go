@@ -1,8 +1,11 @@
-// Package httpservice is the way to a collector for exporters of spans and logs. The configuration names it by an HttpService
-// (envoy.config.core.v3.HttpService), or it speaks gRPC ([GRPC]); it is reached through the proxy's own clusters.
+// Package httpservice provides the clients that span and log exporters use to
+// reach a collector through the proxy's own clusters. A [Client] posts to a
+// collector that is configured by an envoy.config.core.v3.HttpService. [GRPC]
+// and [Remote] connect to a collector that uses gRPC.
 //
-// A batch that the collector cannot take now, because it is not there or answers 429, 502, 503 or 504, fails with a [delivery.Later]: whoever
-// has the queue sends it again. Envoy gives it up.
+// If the collector is unreachable or responds with 429, 502, 503 or 504,
+// sending fails with a [delivery.Later] error, and the caller's queue retries
+// the batch. Envoy drops such a batch.
 package httpservice
 
 import (
@@ -26,42 +29,52 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/format"
 )
 
-// DefaultTimeout is how long a collector may take for a batch when the configuration does not say: Envoy's 5 s.
+// DefaultTimeout is the time limit for sending one batch if the configuration
+// specifies none. It matches Envoy's default of 5 seconds.
 const DefaultTimeout = 5 * time.Second
 
-// How often a collector is looked for, and a batch sent again.
+// FirstRetry and LongestRetry are the initial and the maximum backoff for
+// reconnecting to a collector and for retrying a batch.
 const (
 	FirstRetry   = delivery.FirstPause
 	LongestRetry = delivery.LongestPause
 
-	// Patience is how long [Client.Post] goes on.
+	// Patience is how long [Client.Post] keeps retrying.
 	Patience = 4 * time.Second
 )
 
-// Dialer opens a connection to a collector. The bytes on it are plain: what the cluster wants (TLS, HBONE) is the dialer's.
+// A Dialer opens a connection to a collector. The caller reads and writes
+// plaintext; the Dialer applies the transport that the cluster requires, such
+// as TLS or HBONE.
 type Dialer func(ctx context.Context) (net.Conn, error)
 
-// Options are what the process gives.
+// Options holds the process-wide settings for creating collector clients.
 type Options struct {
-	// Dial finds the way to a cluster by its name. nil: every service is an error.
+	// Dial returns a Dialer for the cluster with the given name. If Dial is
+	// nil, creating a client fails.
 	Dial func(cluster string) (Dialer, error)
-	// Format is for the values of headers.
+	// Format is used to compile the values of the configured request headers.
 	Format format.Options
-	// Timeout is that of one request when the configuration does not say. 0: [DefaultTimeout].
+	// Timeout is the time limit for one request if the configuration specifies
+	// none. If it is zero, [DefaultTimeout] is used.
 	Timeout time.Duration
 }
 
-// Client posts to one collector. Its methods may be called from any goroutine.
+// A Client posts batches to one HTTP collector. Its methods are safe for
+// concurrent use.
 type Client struct {
-	URL     string // for other exporters: http://host/path; the dialer does TLS
+	// URL is the request URL, for exporters that use [Client.HTTP] directly.
+	// Its scheme is always http, because the dialer handles TLS.
+	URL     string
 	Headers http.Header
-	Timeout time.Duration // of one request
+	Timeout time.Duration // time limit for one request
 
 	host       string // the Host header
 	httpClient http.Client
 }
 
-// New finds its way from an HttpService. The error names the field.
+// New returns a Client for the collector that s specifies. An error names the
+// invalid field.
 func New(s *corev3.HttpService, o Options) (*Client, error) {
 	u := s.GetHttpUri()
 	if u.GetCluster() == "" {
@@ -82,13 +95,17 @@ func New(s *corev3.HttpService, o Options) (*Client, error) {
 	return c, nil
 }
 
-// addHeader adds a header that the configuration has for each request to a collector.
+// addHeader evaluates the configured header h, which is sent with every request
+// to a collector, and passes its name and value to add. It skips a header whose
+// value is absent.
 func addHeader(h *corev3.HeaderValue, o Options, add func(name, value string)) error {
 	f, err := format.Compile(h.GetValue(), o.Format)
 	if err != nil {
 		return fmt.Errorf("[%s]: %w", h.GetKey(), err)
 	}
-	if v, ok := f.Value(&telemetry.Record{}); ok { // no request: only environment and constants have a value
+	// There is no request, so only constants and environment variables have a
+	// value.
+	if v, ok := f.Value(&telemetry.Record{}); ok {
 		add(h.GetKey(), v)
 	}
 	return nil
@@ -96,7 +113,9 @@ func addHeader(h *corev3.HeaderValue, o Options, add func(name, value string)) e
 
 var errNoDialer = errors.New("cannot connect to the collector because no dialer is configured")
 
-// NewFor posts to uri, a path or a full URI, of a cluster. host is the Host header; "": the URI's, or else the cluster's ([Host]).
+// NewFor returns a Client that posts to uri through the given cluster. uri is a
+// path or a full URI. host is the Host header. If host is empty, the URI's host
+// is used, or else the host derived from the cluster name by [Host].
 func NewFor(cluster, uri, host string, o Options) (*Client, error) {
 	if o.Dial == nil {
 		return nil, errNoDialer
@@ -117,16 +136,19 @@ func NewFor(cluster, uri, host string, o Options) (*Client, error) {
 	}
 	c.httpClient = http.Client{
 		Transport: hostHeaderTransport{&http.Transport{
-			DialContext:  func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },
-			MaxIdleConns: 2, IdleConnTimeout: time.Minute, // one request at a time; do not keep a connection for nothing
+			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },
+			// Requests are sent one at a time, so few idle connections are
+			// needed, and not for long.
+			MaxIdleConns: 2, IdleConnTimeout: time.Minute,
 		}, host},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 	return c, nil
 }
 
-// splitURI takes host and path from a URI, as Envoy does: the scheme may be missing (istiod's OpenTelemetry provider leaves it out), and
-// a path alone has the cluster's name as host.
+// splitURI splits uri into a host and a path, as Envoy does. The scheme may be
+// missing; istiod's OpenTelemetry provider omits it. If uri is only a path, the
+// host is derived from cluster.
 func splitURI(uri, cluster string) (host, path string, err error) {
 	host = cluster
 	if uri != "" && !strings.HasPrefix(uri, "/") {
@@ -145,11 +167,14 @@ func splitURI(uri, cluster string) (host, path string, err error) {
 	return Host(host), uri, nil
 }
 
-// Host is a cluster's name as a host. A name that is no host name (istiod's have "|") is not sent: Go servers answer it with 400.
-// "localhost" then is.
+// Host returns a value for the Host header that is derived from a cluster name.
+// For an istiod name such as "outbound|9411||zipkin.svc" it returns
+// "zipkin.svc:9411". For any other name that is not a valid host it returns
+// "localhost", because Go servers reject an invalid Host header with 400.
 func Host(cluster string) string {
 	if strings.ContainsAny(cluster, "|;,_ /") || cluster == "" {
-		if p := strings.Split(cluster, "|"); len(p) == 4 { // outbound|9411||zipkin.istio-system.svc.cluster.local
+		// outbound|9411||zipkin.istio-system.svc.cluster.local.
+		if p := strings.Split(cluster, "|"); len(p) == 4 {
 			return p[3] + ":" + p[1]
 		}
 		return "localhost"
@@ -157,28 +182,36 @@ func Host(cluster string) string {
 	return cluster
 }
 
-// hostTransport sets the Host header, which is not that of the URL.
+// A hostHeaderTransport sets the Host header of each request to host, instead
+// of using the host in the URL.
 type hostHeaderTransport struct {
 	*http.Transport
 	host string
 }
 
 func (h hostHeaderTransport) RoundTrip(r *http.Request) (*http.Response, error) {
-	r = r.Clone(r.Context()) // a RoundTripper must not change its request
+	r = r.Clone(r.Context()) // RoundTrip must not modify the request
 	r.Host = h.host
 	return h.Transport.RoundTrip(r)
 }
 
-// HTTP is the client alone, for exporters that make their own requests to URL.
+// HTTP returns the underlying HTTP client, for exporters that build their own
+// requests to c.URL.
 func (c *Client) HTTP() *http.Client { return &c.httpClient }
 
-// Close gives up idle connections.
+// Close closes the client's idle connections.
 func (c *Client) Close() { c.httpClient.CloseIdleConnections() }
 
-// largestAnswer is what is read of an answer: more than any has to say.
+// maxResponseBytes limits how much of a collector's response body is read. Real
+// responses are much smaller.
 const maxResponseBytes = 64 << 10
 
-// Send posts a body once, and returns what the collector answers: its first 64 KiB. ctx bounds it, and not Timeout.
+// Send posts body to the collector once and returns up to 64 KiB of the
+// response body. The request is limited by ctx only; c.Timeout does not apply.
+//
+// Send returns a [delivery.Later] error if the request fails, the response is
+// truncated, or the status is 429, 502, 503 or 504. Any other status outside
+// 2xx is a permanent error.
 func (c *Client) Send(ctx context.Context, contentType string, body []byte) (response []byte, err error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, c.URL, bytes.NewReader(body))
 	if err != nil {
@@ -190,8 +223,10 @@ func (c *Client) Send(ctx context.Context, contentType string, body []byte) (res
 	if err != nil {
 		return nil, &delivery.Later{Err: err}
 	}
-	defer func() { _ = resp.Body.Close() }()                                // all that is wanted was read
-	response, err = io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes)) // to its end, so that the connection can be used again
+	// The needed data has been read.
+	defer func() { _ = resp.Body.Close() }()
+	// Read to the end so that the connection can be reused.
+	response, err = io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))
 	if resp.StatusCode >= 200 && resp.StatusCode <= 299 {
 		if err != nil {
 			return nil, &delivery.Later{Err: fmt.Errorf("the collector's response is truncated: %w", err)}
@@ -206,7 +241,9 @@ func (c *Client) Send(ctx context.Context, contentType string, body []byte) (res
 	return nil, err
 }
 
-// retryAfter reads either form of the header (RFC 9110, 10.2.3); 0 if it says nothing.
+// parseRetryAfter returns the delay specified by a Retry-After header, which is
+// either a number of seconds or an HTTP date (RFC 9110, section 10.2.3). It
+// returns 0 if value is empty or invalid.
 func parseRetryAfter(value string) time.Duration {
 	if seconds, err := strconv.ParseUint(value, 10, 31); err == nil {
 		return time.Duration(seconds) * time.Second
@@ -218,9 +255,11 @@ func parseRetryAfter(value string) time.Duration {
 	return max(time.Until(at), 0)
 }
 
-// Post sends a body until the collector takes it, [Patience] or ctx ends, or it is refused for good.
+// Post sends body and retries until the collector accepts it or rejects it
+// permanently, [Patience] has elapsed, or ctx is done.
 //
-// Deprecated: use [Client.Send] with a [delivery.Sender], which waits for a collector that restarts.
+// Deprecated: Use [Client.Send] with a [delivery.Sender], which waits for a
+// collector that restarts.
 func (c *Client) Post(ctx context.Context, contentType string, body []byte) error {
 	s := delivery.Sender{Timeout: c.Timeout, Keep: Patience}
 	return s.Send(ctx, time.Now(), func(ctx context.Context) error {

@@ -19,7 +19,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/format"
 )
 
-// to leads every cluster to an address.
+// optionsDialing returns Options that dial addr for every cluster.
 func optionsDialing(addr string) Options {
 	return Options{
 		Dial: func(string) (Dialer, error) {
@@ -47,7 +47,6 @@ func postBatch(t *testing.T, c *Client) error {
 	return c.Post(t.Context(), "text/plain", []byte("batch"))
 }
 
-// What a collector cannot take now it gets again; what it refuses for good it does not.
 func TestPostRetriesOnlyTemporaryFailures(t *testing.T) {
 	for _, c := range []struct {
 		statuses []int
@@ -84,7 +83,9 @@ func TestPostRetriesOnlyTemporaryFailures(t *testing.T) {
 	}
 }
 
-// A collector that asks for more time than there is is not asked again; one that is not there is asked until patience ends, or the caller's.
+// TestPostStopsRetrying verifies that Post does not retry if Retry-After
+// exceeds Patience, and that it stops retrying an unreachable collector when
+// the caller's context ends.
 func TestPostStopsRetrying(t *testing.T) {
 	t.Run("Retry-After", func(t *testing.T) {
 		t.Parallel()
@@ -136,7 +137,8 @@ func TestHostFromClusterName(t *testing.T) {
 func TestSplitURI(t *testing.T) {
 	for uri, want := range map[string]string{
 		"http://otel.obs:4318/v1/traces?x=1": "otel.obs:4318 /v1/traces?x=1", "https://otel.obs": "otel.obs /",
-		"otel.obs.svc.cluster.local/v1/traces": "otel.obs.svc.cluster.local /v1/traces", // as istiod sends it
+		// As istiod sends it.
+		"otel.obs.svc.cluster.local/v1/traces": "otel.obs.svc.cluster.local /v1/traces",
 		"otel.obs":                             "otel.obs /", "/api/v2/spans": "c /api/v2/spans", "": "c /",
 	} {
 		if host, path, err := splitURI(uri, "c"); err != nil || host+" "+path != want {

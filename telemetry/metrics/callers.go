@@ -74,9 +74,9 @@ func (t *Routes) addCaller(key CallerKey) *callerCounters {
 	return t.callers[key]
 }
 
-// Callers returns the counts by caller and Service, sorted by Service and then by
-// caller. They cover the same period as those of [Routes.Snapshot]. Callers does
-// not start or extend the counting.
+// Callers returns the counts by caller and Service, sorted by Service and then
+// by caller. They cover the same period as those of [Routes.Snapshot]. Callers
+// does not start or extend the counting.
 func (t *Routes) Callers() []CallerCounts {
 	if t == nil {
 		return nil

@@ -7,27 +7,35 @@ import (
 	"time"
 )
 
-// Cardinality says how many label sets Istio's metrics have, and which labels make them many.
+// Cardinality describes how many label sets Istio's metrics have and which
+// labels contribute the most values.
 type Cardinality struct {
-	// LabelSets exist; at most Max do. One stands for all metrics of a kind of traffic (HTTP, gRPC messages, TCP).
+	// LabelSets is the current number of label sets, and Max is the limit. One
+	// label set covers all metrics for one kind of traffic (HTTP, gRPC messages
+	// or TCP).
 	LabelSets int `json:"label_sets"`
 	Max       int `json:"max"`
-	// Refused label sets found no room; their requests were counted together.
+	// Refused counts the label sets that exceeded the limit. Their requests
+	// were counted in the overflow series.
 	Refused uint64 `json:"refused"`
-	// Idle is how long one stays without use, IdleWhenMany how long when there are more than half of Max.
+	// Idle is how long an unused label set is kept. IdleWhenMany applies
+	// instead while the number of label sets exceeds half of Max.
 	Idle         time.Duration `json:"idle_ns"`
 	IdleWhenMany time.Duration `json:"idle_when_many_ns"`
-	// Labels by the number of their values, the largest first.
+	// Labels lists the labels by their number of distinct values, in descending
+	// order.
 	Labels []LabelValues `json:"labels"`
 }
 
-// LabelValues is how many values a label has.
+// LabelValues is the number of distinct values of one label.
 type LabelValues struct {
 	Name   string `json:"name"`
 	Values int    `json:"values"`
 }
 
-// Cardinality counts. It takes some milliseconds when there are thousands of label sets; requests meanwhile go on.
+// Cardinality computes the current cardinality of Istio's metrics. With
+// thousands of label sets this takes a few milliseconds, during which requests
+// continue to be served.
 func (m *Mesh) Cardinality() Cardinality {
 	m.mu.Lock()
 	c := Cardinality{
@@ -61,7 +69,8 @@ func (m *Mesh) Cardinality() Cardinality {
 	return c
 }
 
-// eachLabel takes apart what renderLabels wrote. Values stay escaped.
+// forEachLabel calls f for each label in text, which must be the output of
+// renderLabels. The values passed to f are still escaped.
 func forEachLabel(text string, f func(name, value string)) {
 	for text != "" {
 		name, rest, ok := strings.Cut(text, `="`)

@@ -12,7 +12,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// pairs returns a record for each pair of a client and a service.
+// clientServiceRecords returns one record for each combination of a client and
+// a service.
 func clientServiceRecords(clients, services int) []telemetry.Record {
 	out := make([]telemetry.Record, 0, clients*services)
 	peers := make([]*telemetry.Peer, clients)
@@ -40,7 +41,8 @@ func clientServiceRecords(clients, services int) []telemetry.Record {
 	return out
 }
 
-// Requests come from all pairs of many clients and services in turn.
+// BenchmarkObserveManyPeerPairs measures requests that cycle through all
+// combinations of many clients and services.
 func BenchmarkObserveManyPeerPairs(b *testing.B) {
 	for _, services := range []int{10, 100, 1000} {
 		all := clientServiceRecords(100, services)
@@ -60,8 +62,10 @@ func BenchmarkObserveManyPeerPairs(b *testing.B) {
 	}
 }
 
-// However many clients talk to however many services, every request is counted: those of the first pairs by themselves, up to the limit, and all others together.
-// The log says so once.
+// TestOverflowCountsEveryRequest verifies that every request is counted,
+// however many client-service pairs there are. The first pairs get their own
+// series up to the limit, the rest share the overflow series, and the overflow
+// is logged once.
 func TestOverflowCountsEveryRequest(t *testing.T) {
 	var log strings.Builder
 	m := NewMesh(MeshOptions{
@@ -94,7 +98,9 @@ func TestOverflowCountsEveryRequest(t *testing.T) {
 	}
 }
 
-// Labels that a Telemetry resource takes away make few sets of many pairs: none of them is counted with others.
+// TestManyPairsInFewLabelSets verifies that removing labels, as a Telemetry
+// resource can, merges many client-service pairs into a few label sets, so that
+// none overflows.
 func TestManyPairsInFewLabelSets(t *testing.T) {
 	m := NewMesh(MeshOptions{MaxSeries: 200, Now: fixedClock(testStartTime)})
 	c := mustNewChain(t, m, statsConfigWith(&stats.MetricConfig{

@@ -13,7 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/cel"
 )
 
-// The metrics of Istio, in the order in which they are rendered.
+// The indexes of Istio's standard metrics, in the order in which the metrics
+// are written.
 const (
 	requestsTotal = iota
 	requestDuration
@@ -45,49 +46,64 @@ func isHistogram(metric int) bool {
 	return metric == requestDuration || metric == requestBytes || metric == responseBytes
 }
 
-// defaultReportingInterval is how often TCP bytes and gRPC messages of open streams are reported, when
-// PluginConfig.tcp_reporting_duration is not set: Istio's default, a third of the usual scrape interval.
+// defaultReportingInterval is how often the bytes of open TCP connections and
+// the messages of open gRPC streams are reported if
+// PluginConfig.tcp_reporting_duration is not set. It is Istio's default, one
+// third of the usual scrape interval.
 const defaultReportingInterval = 5 * time.Second
 
-// policy is the part of a PluginConfig that changes metrics. Equal policies are one policy: it is part of the series key.
+// A statsConfig is the compiled form of the PluginConfig settings that affect
+// metrics. Equal configurations share one statsConfig, because its address is
+// part of the series key.
 type statsConfig struct {
-	id string // its canonical text, by which equal ones are found
-	// metrics[i] is what to do to metric i, in the order of the configuration.
+	id string // canonical form, to find equal configs
+	// rules[i] holds the overrides for standard metric i, in configuration
+	// order.
 	rules [numMetrics][]overrideRule
-	// like[i] is the first metric that has the same labels as i, and the same rules: most have none.
+	// sameLabelsAs[i] is the first metric that has the same default labels and
+	// the same rules as metric i. Most metrics have no rules.
 	sameLabelsAs [numMetrics]int
-	// expressions are what has to be asked of each record.
+	// expressions holds the CEL expressions that are evaluated for each record.
 	expressions   expressionList
 	customMetrics []*customMetric
-	// hostFallback takes destination_service from the Host header if the control plane names no service.
+	// hostFallback enables the use of the Host header for destination_service
+	// if the control plane names no service.
 	hostFallback bool
-	idleTimeout  time.Duration // 0: the registry's
+	idleTimeout  time.Duration // 0 means MeshOptions.Idle
 }
 
-// rule is one MetricConfig, for one metric.
+// An overrideRule is the compiled form of one MetricConfig, which drops a
+// metric or changes its labels.
 type overrideRule struct {
-	conditionIndex int // the condition, as an index of expressions; always: there is none
+	conditionIndex int // expression index, or noCondition
 	drop           bool
-	removeLabels   []string        // labels to leave out
-	setLabels      []labelOverride // labels to set, or to add
+	removeLabels   []string
+	setLabels      []labelOverride // labels to replace or add
 }
 
 const noCondition = -1
 
-// assignment gives a label a constant, or the value of an expression.
+// A labelOverride sets a label to a constant or to the value of a CEL
+// expression.
 type labelOverride struct {
 	name, value string
-	exprIndex   int // an index of expressions; constant: value is it
+	// exprIndex is the index of the expression in the expressionList. If it is
+	// noExpression, the label is set to value.
+	exprIndex int
 }
 
 const noExpression = -1
 
-// bucketLabel is the label of a histogram's buckets. A second one would make Prometheus refuse all of a scrape.
+// bucketLabel is the label that identifies a histogram's buckets. Configuration
+// must not add it, because a duplicate label makes Prometheus reject the whole
+// scrape.
 const bucketLabel = "le"
 
 type labelPair struct{ name, value string }
 
-// compile reads a PluginConfig. It returns the fields that are not honoured, by name, for the field census.
+// compileStatsConfig compiles an istio.stats PluginConfig. It also returns the
+// reporting interval for open streams, and a description of each unsupported
+// setting.
 func compileStatsConfig(
 	c *stats.PluginConfig, env *cel.Env,
 ) (p *statsConfig, interval time.Duration, unsupported []string) {
@@ -99,8 +115,10 @@ func compileStatsConfig(
 		interval = max(d.AsDuration(), 0)
 	}
 	if d := c.GetRotationInterval().AsDuration(); d > 0 {
-		// Envoy drops all series at each rotation and keeps the old ones for the graceful interval. We drop only those
-		// that were idle for that long: no counter of a busy series jumps back to zero.
+		// Envoy drops all series at each rotation and keeps the old ones for
+		// the graceful interval. This proxy drops only the series that have
+		// been idle for that long, so the counters of a busy series never reset
+		// to zero.
 		graceful := c.GetGracefulDeletionInterval().AsDuration()
 		if graceful <= 0 {
 			graceful = 5 * time.Minute // Envoy's default
@@ -123,14 +141,15 @@ func compileStatsConfig(
 	return p, interval, unsupported
 }
 
-// plain is the policy that changes nothing.
+// defaultStatsConfig is a configuration without any overrides.
 var defaultStatsConfig = func() *statsConfig {
 	p := &statsConfig{}
 	p.groupEquivalentMetrics()
 	return p
 }()
 
-// compare finds the metrics that are treated alike, whose labels need to be made only once.
+// groupEquivalentMetrics fills in p.sameLabelsAs, so that labels are rendered
+// only once for metrics that have identical rules.
 func (p *statsConfig) groupEquivalentMetrics() {
 	for _, metrics := range metricsByKind {
 		for _, metric := range metrics {
@@ -165,7 +184,8 @@ func compileMetricConfig(p *statsConfig, m *stats.MetricConfig, env *cel.Env, re
 	}
 }
 
-// compileRule compiles one MetricConfig, whose expressions it adds to all. ok is false if it is to be left out.
+// compileRule compiles one MetricConfig and adds its CEL expressions to all. ok
+// is false if the rule must be skipped because its condition is invalid.
 func compileRule(
 	m *stats.MetricConfig, all *expressionList, env *cel.Env, report func(string, ...any),
 ) (r overrideRule, ok bool) {
@@ -186,9 +206,10 @@ func compileRule(
 		r.removeLabels = append(r.removeLabels, sanitizeLabelName(name))
 	}
 	if m.GetMatch() != "" {
-		// Istio's own proxy parses match and never evaluates it. Here it does what its documentation says: the override is for
-		// the records for which it is true. If it makes no sense the override is left out, since without its condition it would
-		// drop or relabel more than was asked for.
+		// Istio's proxy parses match but never evaluates it. This proxy follows
+		// the documentation and applies the override only to records for which
+		// match is true. If match is invalid, the override is skipped, because
+		// without its condition it would drop or relabel more than intended.
 		if r.conditionIndex, ok = add("match", m.GetMatch(), true); !ok {
 			return r, false
 		}
@@ -203,7 +224,8 @@ func compileRule(
 		var ok bool
 		if a.value, ok = parseCELStringLiteral(source); !ok {
 			if a.exprIndex, ok = add("dimensions["+name+"]", source, false); !ok {
-				a.value, a.exprIndex = unknownValue, noExpression // what Istio shows for an expression that fails
+				// Istio's value for a failed expression.
+				a.value, a.exprIndex = unknownValue, noExpression
 			}
 		}
 		r.setLabels = append(r.setLabels, a)
@@ -211,7 +233,9 @@ func compileRule(
 	return r, true
 }
 
-// celLiteral evaluates a CEL expression that is a plain string literal: most are, and they need no CEL.
+// parseCELStringLiteral returns the value of expr if it is a CEL string literal
+// without escapes, and false otherwise. Most label expressions are such
+// literals and need no CEL evaluation.
 func parseCELStringLiteral(expr string) (string, bool) {
 	expr = strings.TrimSpace(expr)
 	if len(expr) < 2 {
@@ -225,19 +249,22 @@ func parseCELStringLiteral(expr string) (string, bool) {
 	return body, true
 }
 
-// applies tells whether a rule is for a record of which the expressions have the given values.
+// applies reports whether r applies to a record for which the configuration's
+// expressions have the given values.
 func (r *overrideRule) applies(values []string) bool {
 	return r.conditionIndex == noCondition ||
 		r.conditionIndex < len(values) && values[r.conditionIndex] == conditionTrue
 }
 
-// drops tells whether rules switch a metric off.
+// isDropped reports whether any of the rules drops the metric for a record with
+// the given expression values.
 func isDropped(rules []overrideRule, values []string) bool {
 	return slices.ContainsFunc(rules, func(r overrideRule) bool { return r.drop && r.applies(values) })
 }
 
-// relabel applies the rules of one metric to its default labels, in their order, and renders them. What a rule says of a label replaces
-// what an earlier one said.
+// relabel applies the rules of one metric to its default labels and returns the
+// rendered result. Rules are applied in order, so a later rule's change to a
+// label replaces an earlier one.
 func relabel(rules []overrideRule, labels []labelPair, values []string) string {
 	if len(rules) == 0 {
 		return renderLabels(labels)
@@ -278,24 +305,28 @@ func relabel(rules []overrideRule, labels []labelPair, values []string) string {
 	numDefault := len(out)
 	for _, c := range changes {
 		exists := slices.ContainsFunc(labels, func(l labelPair) bool { return l.name == c.name })
-		// As in Istio, an override of one of its labels is for the metrics that have it: TCP sessions get no response_code.
+		// As in Istio, an override of a standard label applies only to the
+		// metrics that have that label. For example, TCP metrics do not gain a
+		// response_code.
 		if !c.remove && !exists && (len(labels) == 0 || !standardLabelNames[c.name]) {
 			out = append(out, c.labelPair)
 		}
 	}
-	// Two configurations that add the same labels in another order must not give Prometheus two series that are one.
+	// Sort the added labels. Otherwise two configurations that add the same
+	// labels in a different order would export the same series twice.
 	slices.SortFunc(out[numDefault:], func(a, b labelPair) int { return strings.Compare(a.name, b.name) })
 	return renderLabels(out)
 }
 
-// change is what rules say of one label.
+// A labelChange is the combined effect of a metric's rules on one label.
 type labelChange struct {
 	labelPair
 	remove bool
 }
 
-// labelName makes a name that Prometheus takes: as Envoy does, and with an underscore before a digit at the beginning. One bad name would
-// make Prometheus refuse all of a scrape.
+// sanitizeLabelName converts name to a valid Prometheus label name. It replaces
+// invalid characters as Envoy does, and adds an underscore before a leading
+// digit. A single invalid name would make Prometheus reject the whole scrape.
 func sanitizeLabelName(name string) string {
 	name = sanitizePromName(name)
 	if name != "" && name[0] >= '0' && name[0] <= '9' {
@@ -304,22 +335,26 @@ func sanitizeLabelName(name string) string {
 	return name
 }
 
-// renderLabels writes name="value" pairs, escaped as the text format wants, without the braces. Values that are not UTF-8
-// would make Prometheus refuse the whole scrape.
+// renderLabels formats labels as comma-separated name="value" pairs without
+// braces, escaped for the Prometheus text format. It replaces invalid UTF-8,
+// which would make Prometheus reject the whole scrape.
 func renderLabels(labels []labelPair) string {
 	var b strings.Builder
 	size := 0
 	for _, l := range labels {
 		size += len(l.name) + len(l.value) + len(`="",`)
 	}
-	b.Grow(size) // there are thousands, for long
+	// Allocate the exact size, because thousands of these strings are kept for
+	// a long time.
+	b.Grow(size)
 	for i, l := range labels {
 		if i > 0 {
 			b.WriteByte(',')
 		}
 		b.WriteString(l.name)
 		b.WriteString(`="`)
-		_, _ = labelEscaper.WriteString(&b, strings.ToValidUTF8(l.value, "\uFFFD")) // a strings.Builder does not fail
+		// A strings.Builder never fails.
+		_, _ = labelEscaper.WriteString(&b, strings.ToValidUTF8(l.value, "\uFFFD"))
 		b.WriteByte('"')
 	}
 	return b.String()

@@ -16,18 +16,22 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/cel"
 )
 
-// definition is a metric that the configuration defines (MetricDefinition), which only an EnvoyFilter can bring to a waypoint. As in Istio it
-// is recorded at the end of each request and TCP session, and has no labels but those that the configuration gives it.
+// A customMetric is a metric that the configuration defines (MetricDefinition).
+// Only an EnvoyFilter can add one to a waypoint. As in Istio, it is recorded at
+// the end of each request and TCP session, and it has only the labels that the
+// configuration specifies.
 type customMetric struct {
-	name         string // as it is exported: istio_ and the configured name
+	name         string // exported name, including "istio_"
 	kind         stats.MetricType
 	valueSource  string
 	valueProgram *cel.Program
-	expressions  expressionList // of rules
+	expressions  expressionList // the expressions used by rules
 	rules        []overrideRule
 }
 
-// define compiles the definitions, with the labels that c.Metrics have for them.
+// compileCustomMetrics compiles the metric definitions in c, with the labels
+// that c.Metrics specifies for them, and adds them to p. It reports and skips a
+// definition that is invalid or whose name is already in use.
 func compileCustomMetrics(p *statsConfig, c *stats.PluginConfig, env *cel.Env, report func(f string, args ...any)) {
 	for _, d := range c.GetDefinitions() {
 		where := "definitions[" + d.GetName() + "]"
@@ -51,7 +55,8 @@ func compileCustomMetrics(p *statsConfig, c *stats.PluginConfig, env *cel.Env, r
 			if m.GetName() != "" && m.GetName() != d.GetName() {
 				continue
 			}
-			if m.GetDrop() { // as in Istio's proxy, which only drops its own metrics
+			// Istio's proxy also applies drop only to its standard metrics.
+			if m.GetDrop() {
 				if m.GetName() != "" {
 					report("metrics[%s].drop: only applies to Istio's standard metrics; to disable a custom "+
 						"metric, remove its definition", m.GetName())
@@ -60,7 +65,9 @@ func compileCustomMetrics(p *statsConfig, c *stats.PluginConfig, env *cel.Env, r
 			}
 			reportRule := report
 			if m.GetName() == "" {
-				reportRule = func(string, ...any) {} // it is told for all metrics
+				// Problems in a rule for all metrics are reported by
+				// compileMetricConfig.
+				reportRule = func(string, ...any) {}
 			}
 			if r, ok := compileRule(m, &out.expressions, env, reportRule); ok {
 				out.rules = append(out.rules, r)
@@ -70,12 +77,14 @@ func compileCustomMetrics(p *statsConfig, c *stats.PluginConfig, env *cel.Env, r
 	}
 }
 
-// String is what tells definitions apart.
+// String returns a canonical description of d, which is used to compare
+// definitions.
 func (d *customMetric) String() string {
 	return fmt.Sprintf("%s %v %q %#v %q", d.name, d.kind, d.valueSource, d.rules, d.expressions.sources())
 }
 
-// amount is the value of a record. What is no whole number counts as 0.
+// evalValue evaluates the metric's value expression for r. It returns 0 if the
+// result is not a non-negative integer.
 func (d *customMetric) evalValue(r *telemetry.Record) uint64 {
 	text, _ := d.valueProgram.Text(r)
 	n, err := strconv.ParseUint(strings.TrimSpace(text), 10, 64)
@@ -85,7 +94,7 @@ func (d *customMetric) evalValue(r *telemetry.Record) uint64 {
 	return n
 }
 
-// customs are the series of all definitions.
+// A customSeriesSet holds the series of all custom metrics.
 type customSeriesSet struct {
 	mu     sync.Mutex
 	series map[customSeriesID]*customSeries
@@ -96,12 +105,13 @@ type customSeriesID struct{ name, labels string }
 type customSeries struct {
 	kind        stats.MetricType
 	value       atomic.Uint64
-	hist        *histogram // of a histogram
+	hist        *histogram // nil unless the metric is a histogram
 	lastUsed    time.Time
 	idleTimeout time.Duration
 }
 
-// observeCustom records the metrics that the configuration defines.
+// observeCustom records r in the custom metrics that the chain's configuration
+// defines.
 func (c *Chain) observeCustom(r *telemetry.Record) {
 	for _, d := range c.config.customMetrics {
 		id := customSeriesID{d.name, relabel(d.rules, nil, splitValues(d.expressions.evaluate(r)))}
@@ -130,7 +140,8 @@ func (m *Mesh) getOrCreateCustomSeries(id customSeriesID, d *customMetric, idle 
 	}
 	if s == nil && len(m.custom.series) >= m.opts.MaxSeries {
 		m.overflowCount.Add(1)
-		id.labels = "" // what does not fit is counted together
+		// Count overflow in one series without labels.
+		id.labels = ""
 		s = m.custom.series[id]
 	}
 	if s == nil {
@@ -145,7 +156,8 @@ func (m *Mesh) getOrCreateCustomSeries(id customSeriesID, d *customMetric, idle 
 	return s
 }
 
-// expire forgets what nobody has used for longer than longest, or than its configuration says.
+// expire removes the series that have been unused for longer than maxIdle or
+// their own idle timeout, whichever is shorter. The caller must hold c.mu.
 func (c *customSeriesSet) expire(now time.Time, maxIdle time.Duration) {
 	for id, s := range c.series {
 		if now.Sub(s.lastUsed) > min(s.idleTimeout, maxIdle) {
@@ -154,7 +166,8 @@ func (c *customSeriesSet) expire(now time.Time, maxIdle time.Duration) {
 	}
 }
 
-// write writes all series.
+// write removes expired series and writes the remaining ones to e in the
+// Prometheus text format.
 func (c *customSeriesSet) write(e *promWriter, now time.Time) {
 	c.mu.Lock()
 	c.expire(now, noIdleLimit)
@@ -175,7 +188,9 @@ func (c *customSeriesSet) write(e *promWriter, now time.Time) {
 			e.writeStrings("# TYPE ", id.name, " ", strings.ToLower(kind.String()), "\n")
 		}
 		switch {
-		case s.kind != kind: // two configurations define one name in two ways; Prometheus takes one
+		case s.kind != kind:
+			// Two configurations define this name with different types.
+			// Prometheus accepts only one type, so skip the series.
 		case s.hist != nil:
 			e.writeHistogram(id.name, id.labels, s.hist, nil)
 		default:

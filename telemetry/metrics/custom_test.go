@@ -10,7 +10,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// Metrics of the configuration's own: recorded at the end of requests and sessions, with the labels that it gives them and no others.
+// TestCustomMetricDefinitions verifies that metrics defined in the
+// configuration are recorded at the end of requests and TCP sessions, and have
+// only the configured labels.
 func TestCustomMetricDefinitions(t *testing.T) {
 	now := testStartTime
 	m := NewMesh(MeshOptions{
@@ -57,11 +59,12 @@ func TestCustomMetricDefinitions(t *testing.T) {
 			t.Errorf("%s is not in\n%s", want, got)
 		}
 	}
-	if n := strings.Count(got, "istio_requests_total{"); n != 3 { // by their codes
+	if n := strings.Count(got, "istio_requests_total{"); n != 3 { // one series per response code
 		t.Errorf("a definition's labels make %d series of istio_requests_total", n)
 	}
 
-	r := telemetry.Record{Start: testStartTime, Path: "/b", ResponseCode: 503} // beyond the bound: counted without labels
+	// Over the limit, so counted without labels.
+	r := telemetry.Record{Start: testStartTime, Path: "/b", ResponseCode: 503}
 	c.ObserveHTTP(&r)
 	if got = renderMetrics(t, m); !strings.Contains(got, "istio_errors{} 1\n") {
 		t.Errorf("what does not fit is lost:\n%s", got)
@@ -77,7 +80,8 @@ func TestCustomMetricDefinitions(t *testing.T) {
 	}
 }
 
-// headerOf is a header block of one line without a name.
+// singleValueHeaders is a header block that contains one value with an empty
+// name.
 type singleValueHeaders string
 
 func (h singleValueHeaders) Get(string) (string, bool)             { return "", false }

@@ -9,16 +9,21 @@ import (
 	"time"
 )
 
-// Decisions count what authorization policy decides:
+// Decisions counts authorization decisions by policy:
 //
 //	waypoint_authz_decisions_total{policy="shop/no-admin",action="DENY",result="denied",enforcement="enforced"}
 //
-// policy is the AuthorizationPolicy, all its rules together, or "none" where no policy matched, which denies where there are ALLOW
-// policies; enforcement is "dry_run" for those that are only tried. One request counts once for each of the DENY and ALLOW filters
-// that it comes to. A series is there, with 0, as soon as its policy is, so that an alert on its rate sees the first denial.
+// The policy label names the AuthorizationPolicy, covering all of its rules. It
+// is "none" if no policy matched, which is a denial if ALLOW policies exist.
+// The enforcement label is "dry_run" for policies in dry-run mode. A request is
+// counted once by each DENY or ALLOW filter that it reaches. A series is
+// exported with the value 0 as soon as its policy exists, so that an alert on
+// its rate sees the first denial.
 //
-// There are at most MaxDecisions series. What is beyond has policy="other", and a metric counts how many it is. The series of a policy
-// that is in no configuration any more stays for a while and goes then. All methods may be called from any goroutine.
+// The number of series is limited to [MaxDecisions]. Further policies are
+// counted with policy="other", and waypoint_authz_policies_overflow_total
+// counts how often that happens. A series is removed 10 minutes after its
+// policy has left the configuration. All methods are safe for concurrent use.
 type Decisions struct {
 	now func() time.Time
 
@@ -28,7 +33,7 @@ type Decisions struct {
 	lastSweep     time.Time
 }
 
-// DecisionLabels are the labels of one series.
+// DecisionLabels holds the labels of one waypoint_authz_decisions_total series.
 type DecisionLabels struct {
 	Policy, Action  string
 	Allowed, DryRun bool
@@ -36,30 +41,36 @@ type DecisionLabels struct {
 
 type decisionSeries struct {
 	count       Counter
-	refCount    int       // sets of policies that count here
-	unusedSince time.Time // since when there is none
+	refCount    int       // policy sets that use this series
+	unusedSince time.Time // when refCount last dropped to zero
 }
 
 const (
-	// MaxDecisions bounds the series: ten times what a large namespace has in policies.
+	// MaxDecisions limits the number of decision series. It is ten times the
+	// number of policies in a large namespace.
 	MaxDecisions = 2000
-	// decisionsKept is how long a series outlives its policy: Prometheus looks back for 5 minutes.
+	// decisionRetention is how long a series is kept after its policy is
+	// removed. It exceeds Prometheus's lookback period of 5 minutes.
 	decisionRetention = 10 * time.Minute
 
 	overflowPolicyLabel = "other"
 )
 
-// NewDecisions returns an empty registry. now is its clock.
+// NewDecisions returns an empty set of decision counters that reads the time
+// from now.
 func NewDecisions(now func() time.Time) *Decisions {
 	return &Decisions{now: now, series: map[DecisionLabels]*decisionSeries{}}
 }
 
-// Use returns the counters of some series, one for each. The caller counts on them as long as it likes, and then calls release once.
+// Use returns one counter for each element of labels, and creates the series if
+// necessary. The series are kept at least until the caller calls release, which
+// it must do exactly once.
 func (d *Decisions) Use(labels []DecisionLabels) (counters []*Counter, release func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if len(d.series) >= MaxDecisions && d.now().Sub(d.lastSweep) >= time.Minute {
-		d.sweep() // not each time: it looks at everything
+		// Sweep at most once per minute, because it scans every series.
+		d.sweep()
 	}
 	used := make([]*decisionSeries, 0, len(labels))
 	for _, l := range labels {
@@ -87,7 +98,8 @@ func (d *Decisions) Use(labels []DecisionLabels) (counters []*Counter, release f
 	}
 }
 
-// sweep forgets the policies that have been gone for a while.
+// sweep removes the series that have been unused for decisionRetention. The
+// caller must hold d.mu.
 func (d *Decisions) sweep() {
 	now := d.now()
 	d.lastSweep = now
@@ -98,7 +110,8 @@ func (d *Decisions) sweep() {
 	}
 }
 
-// All calls yield with each series and its count, until it returns false. The order is that of the labels.
+// All calls yield with the labels and count of each series, sorted by labels,
+// until yield returns false.
 func (d *Decisions) All(yield func(DecisionLabels, uint64) bool) {
 	d.mu.Lock()
 	d.sweep()
@@ -123,7 +136,7 @@ func (d *Decisions) All(yield func(DecisionLabels, uint64) bool) {
 	}
 }
 
-// Result is the label of that name.
+// Result returns the value of the result label, "allowed" or "denied".
 func (l *DecisionLabels) Result() string {
 	if l.Allowed {
 		return "allowed"
@@ -131,7 +144,8 @@ func (l *DecisionLabels) Result() string {
 	return "denied"
 }
 
-// Enforcement is the label of that name.
+// Enforcement returns the value of the enforcement label, "enforced" or
+// "dry_run".
 func (l *DecisionLabels) Enforcement() string {
 	if l.DryRun {
 		return "dry_run"
@@ -139,7 +153,8 @@ func (l *DecisionLabels) Enforcement() string {
 	return "enforced"
 }
 
-// WritePrometheus writes the text format.
+// WritePrometheus writes the decision counters to w in the Prometheus text
+// format.
 func (d *Decisions) WritePrometheus(w io.Writer) error {
 	b := bufio.NewWriter(w)
 	e := promWriter{w: b}

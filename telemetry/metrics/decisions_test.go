@@ -23,7 +23,7 @@ func TestDecisionSeriesLifecycle(t *testing.T) {
 	none := DecisionLabels{Policy: "none", Action: "ALLOW", DryRun: true}
 	counters, release := d.Use([]DecisionLabels{deny, none})
 	counters[0].Add(3)
-	again, releaseAgain := d.Use([]DecisionLabels{deny}) // the same policy on another port, or after a push
+	again, releaseAgain := d.Use([]DecisionLabels{deny}) // the same policy on another port or push
 	again[0].Inc()
 	const want = `# TYPE waypoint_authz_decisions_total counter
 waypoint_authz_decisions_total{policy="none",action="ALLOW",result="denied",enforcement="dry_run"} 0
@@ -35,7 +35,8 @@ waypoint_authz_policies_overflow_total 0
 		t.Errorf("got\n%s", got)
 	}
 
-	// What is gone is shown until Prometheus has had it, and then no more.
+	// The series of a removed policy is exported until Prometheus has had time
+	// to scrape it, and is then removed.
 	release()
 	now = now.Add(decisionRetention)
 	if got := renderDecisions(t, d); strings.Contains(got, "none") ||
@@ -53,7 +54,8 @@ waypoint_authz_policies_overflow_total 0
 	}
 }
 
-// No number of policies makes more series than the bound; what is beyond is counted together.
+// TestDecisionsAreBounded verifies that policies beyond MaxDecisions are
+// counted together in one extra series.
 func TestDecisionsAreBounded(t *testing.T) {
 	d := NewDecisions(time.Now)
 	for i := range MaxDecisions + 100 {

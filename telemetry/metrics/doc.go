@@ -1,21 +1,29 @@
-// Package metrics keeps the counters of the proxy and shows them to Prometheus.
+// Package metrics holds the proxy's metrics and exposes them to Prometheus.
 //
-// Three kinds live here, each with the cost that fits it:
+// There are three kinds of metrics, each with an implementation that suits how
+// often it is updated:
+//   - [Mesh] holds Istio's standard metrics, such as istio_requests_total, with
+//     the same labels as an Envoy waypoint, and the metrics that an EnvoyFilter
+//     defines. They are updated on every request, so a series is found with one
+//     lookup of a comparable key and updated with atomic additions. This needs
+//     no allocation and no exclusive lock.
+//   - [Stats] holds counters and gauges with Envoy's names, such as
+//     cluster_manager.cds.update_success and server.state, for the readiness
+//     probe, istioctl and dashboards. They are exposed as "name: value" lines,
+//     as JSON, and as envoy_* metrics for Prometheus.
+//   - Prometheus client_golang collectors provide everything else: the agent's
+//     metrics, the process and Go runtime metrics, and any metrics that other
+//     packages register.
 //
-//   - [Mesh]: Istio's standard metrics (istio_requests_total …), label for label as the Envoy waypoint has them, and those that
-//     an EnvoyFilter defines. Their values are added to on every request, so a series is found by one lookup of a comparable
-//     key and then updated with atomic additions: no allocation, no lock that writers share.
-//   - [Stats]: counters and gauges with Envoy's names (cluster_manager.cds.update_success, server.state …), for the
-//     readiness probe, istioctl and dashboards; as "name: value" text, as JSON, and as envoy_* in Prometheus.
-//   - collectors of client_golang, for everything else: the agent's own metrics, process and Go runtime, and whatever
-//     another package registers.
+// A [Registry] holds and serves all three kinds. [Registry.ProxyHandler] serves
+// port 15090. [Registry.MergedHandler] serves port 15020, where the agent's
+// metrics (prefix istio_agent_) are followed by the proxy's.
 //
-// [Registry] holds all three and renders them: [Registry.ProxyHandler] for port 15090, [Registry.MergedHandler] for 15020,
-// where the agent's metrics (prefix istio_agent_) come first and the proxy's follow.
+// The package adds two metrics about itself: waypoint_telemetry_series is the
+// number of label sets, and waypoint_telemetry_series_overflow_total counts the
+// label sets that exceeded the limit.
 //
-// The package has two metrics of its own: waypoint_telemetry_series (label sets that exist) and
-// waypoint_telemetry_series_overflow_total (label sets that did not fit).
-//
-// Series expire when idle, and their number is bounded: a peer must not be able to fill our memory by inventing label
-// values. What does not fit is counted in one series with unknown labels, and how often that happens is a metric itself.
+// Idle series expire, and the number of series is limited so that a peer cannot
+// exhaust the proxy's memory by inventing label values. Requests beyond the
+// limit are counted in a single overflow series whose labels are "unknown".
 package metrics

@@ -9,22 +9,26 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// exemplar is a request whose trace can be looked at.
+// An exemplar links a histogram bucket to the trace of one sampled request.
 type exemplar struct {
 	traceID        string
-	durationMillis uint64 // milliseconds
-	timestamp      int64  // Unix milliseconds
+	durationMillis uint64
+	timestamp      int64 // Unix time in milliseconds
 }
 
-// exemplars are the last sampled requests of a duration histogram, one for each bucket.
+// bucketExemplars holds the most recent exemplar for each bucket of a duration
+// histogram.
 type bucketExemplars []atomic.Pointer[exemplar]
 
-// maxExemplars bounds those of all series: at some 150 bytes each they stay below 2 MB, whatever is sampled. Beyond it a bucket that has
-// one gets newer ones, and others get none.
+// maxExemplars limits the number of exemplars across all series. At about 150
+// bytes each they use less than 2 MB, whatever the sampling rate. At the limit,
+// existing exemplars are still replaced by newer ones, but no further bucket
+// gets one.
 const maxExemplars = 10_000
 
-// exemplify notes a request if its span is exported, so that a point of the histogram leads to a trace that is there. Without a trace
-// it costs a comparison.
+// recordExemplar stores r as the exemplar of the bucket for d in c. It does so
+// only if r's span is exported, so that every exemplar refers to a trace that
+// exists. For other requests it costs one comparison.
 func (m *Mesh) recordExemplar(c *metricCell, r *telemetry.Record, d time.Duration) {
 	if !r.Sampled || r.TraceID == "" {
 		return
@@ -41,11 +45,16 @@ func (m *Mesh) recordExemplar(c *metricCell, r *telemetry.Record, d time.Duratio
 		m.exemplarCount.Add(-1)
 		return
 	}
-	trace := strings.Clone(r.TraceID)                           // it is a part of a longer text, with the ids of others
-	slot.Store(&exemplar{trace, v, r.Start.Add(d).UnixMilli()}) // two at once take room for one too many, which is little
+	// The trace ID is a substring of a longer string that also holds other
+	// requests' IDs.
+	trace := strings.Clone(r.TraceID)
+	// If two requests fill an empty slot concurrently, the count is one too
+	// high, which is harmless.
+	slot.Store(&exemplar{trace, v, r.Start.Add(d).UnixMilli()})
 }
 
-// forget gives back the room of a cell that is no more.
+// releaseExemplars removes the exemplars of a cell that is being deleted, so
+// that they no longer count toward maxExemplars.
 func (m *Mesh) releaseExemplars(c *metricCell) {
 	list := c.exemplars.Load()
 	if list == nil {
@@ -58,7 +67,8 @@ func (m *Mesh) releaseExemplars(c *metricCell) {
 	}
 }
 
-// exemplar writes what OpenMetrics has behind a bucket's value.
+// writeExemplar writes the exemplar of the given bucket, if it has one, in the
+// OpenMetrics syntax that follows a bucket's value. list may be nil.
 func (e *promWriter) writeExemplar(bucket int, list *bucketExemplars) {
 	if list == nil {
 		return

@@ -8,14 +8,17 @@ import (
 	"strconv"
 )
 
-// buildInfo is Istio's gauge that tells the version.
+// buildInfoMetric is the name of Istio's gauge that reports the version.
 const buildInfoMetric = "istio_build"
 
-// WritePrometheus writes the standard metrics in the text format: families with "# TYPE" and, as from Envoy, no "# HELP".
-// Series appear in the order of their labels.
+// WritePrometheus writes Istio's metrics to w in the Prometheus text format. As
+// in Envoy's output, each family has a "# TYPE" line but no "# HELP" line.
+// Series are sorted by their labels.
 func (m *Mesh) WritePrometheus(w io.Writer) error { return m.write(w, false) }
 
-// write writes the text format; with exemplars it is to become OpenMetrics.
+// write removes expired series and writes Istio's metrics to w in the
+// Prometheus text format. If exemplars is true, the output includes exemplars
+// and must be converted to OpenMetrics.
 func (m *Mesh) write(w io.Writer, exemplars bool) error {
 	m.sweep(m.opts.Now())
 	var families [numMetrics][]*metricCell
@@ -26,10 +29,13 @@ func (m *Mesh) write(w io.Writer, exemplars bool) error {
 	count := len(m.byLabels)
 	m.mu.Unlock()
 
-	b := bufio.NewWriterSize(w, 64<<10) // one write per 64 KiB: a scrape may be many megabytes
+	// Write in 64 KiB chunks, because a scrape can be many megabytes.
+	b := bufio.NewWriterSize(w, 64<<10)
 	for metric, family := range families {
 		if _, err := b.Write(nil); err != nil {
-			return err // whoever scrapes has gone: the rest may be hundreds of megabytes
+			// The scraper has disconnected. Stop early, because the rest may be
+			// hundreds of megabytes.
+			return err
 		}
 		writeFamily(&promWriter{w: b, withExemplars: exemplars}, metric, family)
 	}
@@ -41,7 +47,7 @@ func (m *Mesh) write(w io.Writer, exemplars bool) error {
 	e.writeValueLine(uint64(count))
 	e.writeStrings("# TYPE waypoint_telemetry_series_overflow_total counter\nwaypoint_telemetry_series_overflow_total ")
 	e.writeValueLine(m.overflowCount.Load())
-	return b.Flush() // a bufio.Writer keeps the first error until here
+	return b.Flush() // also returns the first write error
 }
 
 func writeFamily(e *promWriter, metric int, family []*metricCell) {
@@ -68,27 +74,31 @@ func writeFamily(e *promWriter, metric int, family []*metricCell) {
 	}
 }
 
-// emitter writes without allocating per line. Errors stay in the bufio.Writer.
+// A promWriter writes the Prometheus text format without allocating for each
+// line. Write errors are retained by the bufio.Writer and returned by its Flush
+// method.
 type promWriter struct {
 	w       *bufio.Writer
 	scratch [32]byte
-	// exemplars are written behind the buckets of durations.
+	// withExemplars enables writing exemplars after the buckets of duration
+	// histograms.
 	withExemplars bool
 }
 
 func (e *promWriter) writeStrings(parts ...string) {
 	for _, p := range parts {
-		_, _ = e.w.WriteString(p) // the error is kept for Flush
+		_, _ = e.w.WriteString(p) // Flush returns the error
 	}
 }
 
-// line writes a value and ends the line.
+// writeValueLine writes a sample's value followed by a newline.
 func (e *promWriter) writeValueLine(v uint64) {
 	_, _ = e.w.Write(strconv.AppendUint(e.scratch[:0], v, 10))
 	_ = e.w.WriteByte('\n')
 }
 
-// buckets writes a histogram, and behind its buckets the exemplars.
+// writeHistogram writes the cumulative buckets, the sum and the count of h. If
+// list is non-nil, each bucket is followed by its exemplar.
 func (e *promWriter) writeHistogram(name, labels string, h *histogram, list *bucketExemplars) {
 	var cumulative uint64
 	for i := range len(h.bounds) + 1 {

@@ -7,24 +7,30 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/cel"
 )
 
-// expression is a CEL expression of a policy: the value of labels, or the condition of rules.
+// An expression is a CEL expression from the stats configuration. It computes
+// either a label value or the condition of a rule.
 type expression struct {
 	source      string
 	isCondition bool
 	program     *cel.Program
 }
 
-// expressions are those of one policy. All are evaluated for each record, once; what comes out is part of the series' key.
+// An expressionList holds the CEL expressions of one stats configuration. Each
+// is evaluated once per record, and the results become part of the series key.
 type expressionList []expression
 
-// holds is the value of a condition that is true.
+// conditionTrue is the value that evaluate produces for a condition that is
+// true.
 const conditionTrue = "true"
 
-// maxValue bounds the value of an expression, in bytes: a client must not be able to fill the memory with label values of 60 KiB.
-// Envoy has no such bound. No name, host or path that makes a useful label is longer.
+// maxLabelValueBytes limits the length of an expression's value, so that a
+// client cannot exhaust memory with label values of 60 KiB. Envoy has no such
+// limit. Names, hosts and paths that make useful labels are shorter.
 const maxLabelValueBytes = 256
 
-// add compiles an expression, or finds it again.
+// add compiles source and appends it to the list, unless the list already
+// contains it, and returns its index. For a newly added expression, unavailable
+// lists the attributes in it that are never set.
 func (e *expressionList) add(source string, condition bool, env *cel.Env) (index int, unavailable []string, err error) {
 	for i, known := range *e {
 		if known.source == source && known.isCondition == condition {
@@ -46,7 +52,9 @@ func (e expressionList) sources() (out []string) {
 	return out
 }
 
-// evaluate returns the values, joined by separators. What fails is "unknown", as in Istio.
+// evaluate evaluates all expressions for r and returns their values joined by
+// valueSeparator. A label expression that fails has the value "unknown", as in
+// Istio.
 func (e expressionList) evaluate(r *telemetry.Record) string {
 	var stack [256]byte
 	out := stack[:0]
@@ -75,7 +83,8 @@ func (e expressionList) evaluate(r *telemetry.Record) string {
 	return string(out)
 }
 
-// separator is a byte that no header and no path has.
+// valueSeparator separates the values that evaluate returns. It is a byte that
+// cannot occur in a header or a path.
 const valueSeparator = 0
 
 func splitValues(values string) []string {

@@ -11,7 +11,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/cel"
 )
 
-// Labels by CEL expression: a value per request, "unknown" where there is none, and one series per value.
+// TestLabelsFromCELExpressions verifies that a label expression is evaluated
+// for each request, that each value gets its own series, and that a missing
+// value becomes "unknown".
 func TestLabelsFromCELExpressions(t *testing.T) {
 	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime), CEL: cel.NewEnv(&corev3.Node{Id: "waypoint~1"})})
 	c := mustNewChain(t, m, &stats.PluginConfig{Reporter: stats.Reporter_SERVER_GATEWAY, Metrics: []*stats.MetricConfig{
@@ -44,7 +46,9 @@ func TestLabelsFromCELExpressions(t *testing.T) {
 	}
 }
 
-// match restricts an override to the requests for which it is true; one that makes no sense leaves the override out.
+// TestMatchRestrictsOverride verifies that an override applies only to requests
+// for which its match expression is true, and is skipped if the expression is
+// invalid.
 func TestMatchRestrictsOverride(t *testing.T) {
 	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime)})
 	c, unsupported := m.Chain(&stats.PluginConfig{Reporter: stats.Reporter_SERVER_GATEWAY,
@@ -83,7 +87,8 @@ func TestMatchRestrictsOverride(t *testing.T) {
 	}
 }
 
-// Values are bounded, and no value can pass for two.
+// TestExpressionValuesAreSanitized verifies that label values are truncated,
+// and that a value that contains the separator is not split in two.
 func TestExpressionValuesAreSanitized(t *testing.T) {
 	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime)})
 	c := mustNewChain(t, m, &stats.PluginConfig{Reporter: stats.Reporter_SERVER_GATEWAY, Metrics: []*stats.MetricConfig{

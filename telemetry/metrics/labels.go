@@ -12,8 +12,9 @@ const (
 	latestRevision = "latest"
 )
 
-// peerLabels are the labels of every standard metric: who called whom. Order and fallbacks are those of Istio's stats
-// filter with reporter SERVER_GATEWAY.
+// peerLabels returns the source and destination labels that every standard
+// metric has. Their order and default values match Istio's stats filter with
+// the reporter SERVER_GATEWAY.
 func peerLabels(r *telemetry.Record, hostFallback bool) []labelPair {
 	var none telemetry.Peer
 	src, dst := r.Source, r.Destination
@@ -29,7 +30,8 @@ func peerLabels(r *telemetry.Record, hostFallback bool) []labelPair {
 		{"source_workload", orDefault(src.Workload, unknownValue)},
 		{"source_canonical_service", orDefault(src.CanonicalService, unknownValue)},
 		{"source_canonical_revision", orDefault(src.CanonicalRevision, latestRevision)},
-		// The namespace in the certificate is proven, the one of workload discovery is looked up by address.
+		// Prefer the namespace in the certificate, which is authenticated. The
+		// one from workload discovery is only looked up by address.
 		{
 			"source_workload_namespace",
 			orDefault(orDefault(spiffeNamespace(r.PeerPrincipal), src.Namespace), unknownValue),
@@ -45,14 +47,16 @@ func peerLabels(r *telemetry.Record, hostFallback bool) []labelPair {
 		{"destination_version", orDefault(dst.Version, unknownValue)},
 		{"destination_service", orDefault(host, unknownValue)},
 		{"destination_canonical_service", orDefault(dst.CanonicalService, unknownValue)},
-		{"destination_canonical_revision", orDefault(dst.CanonicalRevision, unknownValue)}, // not "latest": as Istio has it
+		// Istio does not default to "latest" here.
+		{"destination_canonical_revision", orDefault(dst.CanonicalRevision, unknownValue)},
 		{"destination_service_name", orDefault(name, unknownValue)},
 		{"destination_service_namespace", orDefault(namespace, unknownValue)},
 		{"destination_cluster", orDefault(dst.Cluster, unknownValue)},
 	}
 }
 
-// httpLabels are what HTTP metrics have besides.
+// httpLabels returns the labels that HTTP metrics have in addition to the peer
+// labels.
 func httpLabels(r *telemetry.Record) []labelPair {
 	protocol, status := "http", ""
 	if r.GRPC {
@@ -67,7 +71,8 @@ func httpLabels(r *telemetry.Record) []labelPair {
 	}
 }
 
-// standard are the names of all labels above.
+// standardLabelNames is the set of the names of Istio's standard labels, as
+// returned by peerLabels and httpLabels.
 var standardLabelNames = func() map[string]bool {
 	names := map[string]bool{}
 	for _, l := range append(peerLabels(&telemetry.Record{}, false), httpLabels(&telemetry.Record{})...) {
@@ -76,11 +81,13 @@ var standardLabelNames = func() map[string]bool {
 	return names
 }()
 
-// lastGRPC is the last code that gRPC defines: UNAUTHENTICATED.
+// maxGRPCCode is the highest status code that gRPC defines, UNAUTHENTICATED.
 const maxGRPCCode = 16
 
-// grpcStatus is the answer's grpc-status. As in Envoy an answer without one has the code that its HTTP status maps to, one that gRPC
-// does not define is -1, and only a request without any answer has none.
+// grpcStatusLabel returns the value of the grpc_response_status label for r. As
+// in Envoy, a response without a grpc-status gets the code that its HTTP status
+// maps to, and a malformed or undefined status is "-1". The value is empty only
+// if there was no response.
 func grpcStatusLabel(r *telemetry.Record) string {
 	code, ok := r.GRPCStatus.Code()
 	switch {
@@ -94,7 +101,8 @@ func grpcStatusLabel(r *telemetry.Record) string {
 	return strconv.Itoa(telemetry.HTTPToGRPC(r.ResponseCode))
 }
 
-// tcpLabels are what TCP metrics have besides.
+// tcpLabels returns the labels that TCP metrics have in addition to the peer
+// labels.
 func tcpLabels(r *telemetry.Record) []labelPair {
 	return []labelPair{
 		{"request_protocol", "tcp"},
@@ -110,8 +118,11 @@ func securityPolicyLabel(r *telemetry.Record) string {
 	return "none"
 }
 
-// destinationService names the destination: what the control plane said of the cluster, the name of a cluster that stands
-// for no service, or (only if allowed) the Host header.
+// destinationService returns the values of the destination_service,
+// destination_service_name and destination_service_namespace labels. They are
+// taken from the service in the cluster's metadata, or from the name of a
+// special cluster such as PassthroughCluster. If hostFallback is true, the Host
+// header provides the default host and name.
 func destinationService(r *telemetry.Record, hostFallback bool) (host, name, namespace string) {
 	if hostFallback && r.Authority != "" {
 		host, name = r.Authority, r.Authority
@@ -144,7 +155,8 @@ func isSpecialCluster(name string) bool {
 	return false
 }
 
-// spiffeNamespace is X of spiffe://trust.domain/ns/X/sa/Y.
+// spiffeNamespace returns the namespace X of a principal of the form
+// spiffe://trust.domain/ns/X/sa/Y, or "" if the principal has none.
 func spiffeNamespace(principal string) string {
 	_, rest, ok := strings.Cut(principal, "/ns/")
 	if !ok {

@@ -16,12 +16,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// As many label sets as are kept by default, and a scrape of all of them take less than 60 MB of memory from the system.
-// It is measured as a container's memory is: pages that are the process's own, and what the garbage collector has not given back is
-// counted. (The race detector's own memory would be counted too, so it is not measured there.)
+// TestMemoryOfTenThousandSeries verifies that the default maximum number of
+// label sets, plus a scrape of all of them, uses less than 60 MB. Memory is
+// measured as for a container: the process's anonymous pages, including those
+// that the garbage collector has not released. The test is excluded under the
+// race detector, whose own memory would be counted.
 func TestMemoryOfTenThousandSeries(t *testing.T) {
 	const combinations, limit = 10_000, 60_000_000
-	// The peers are workload discovery's and there anyway.
+	// The peers belong to workload discovery, so allocate them before
+	// measuring.
 	peers := make([]*telemetry.Peer, 1000)
 	for i := range peers {
 		name := fmt.Sprintf("workload-number-%d", i)
@@ -45,7 +48,8 @@ func TestMemoryOfTenThousandSeries(t *testing.T) {
 		c.ObserveHTTP(&r)
 	}
 	filled := anonymousRSS(t)
-	text := &countingWriter{w: io.Discard} // compressing it takes a megabyte more, and seconds
+	// Compression would add a megabyte and take seconds.
+	text := &countingWriter{w: io.Discard}
 	if err := m.WritePrometheus(text); err != nil {
 		t.Fatal(err)
 	}
@@ -62,7 +66,7 @@ func TestMemoryOfTenThousandSeries(t *testing.T) {
 	runtime.KeepAlive(peers)
 }
 
-// head is the beginning of what a scrape gives.
+// scrapePrefix returns the first 4 KiB of a scrape of m.
 func scrapePrefix(t *testing.T, m *Mesh) string {
 	t.Helper()
 	r, w := io.Pipe()
@@ -77,7 +81,9 @@ func scrapePrefix(t *testing.T, m *Mesh) string {
 		t.Fatal(err)
 	}
 	_ = r.Close()
-	<-written // or its work would be taken for that of the tests that follow, some of which count allocations
+	// Wait for the writer. Otherwise its allocations would be attributed to
+	// later tests, some of which count allocations.
+	<-written
 	return string(b[:n])
 }
 
@@ -90,14 +96,15 @@ func (c *countingWriter) Write(b []byte) (int, error) { c.n += len(b); return c.
 
 func megabytes(n int) float64 { return float64(n) / 1e6 }
 
-// anonymous is the process's anonymous resident memory, in bytes; outside of Linux, what the Go runtime holds.
+// anonymousRSS returns the process's anonymous resident memory in bytes. On
+// systems other than Linux it returns the memory held by the Go runtime.
 func anonymousRSS(t *testing.T) int {
 	t.Helper()
 	b, err := os.ReadFile("/proc/self/status")
 	if err != nil {
 		var s runtime.MemStats
 		runtime.ReadMemStats(&s)
-		return int(s.Sys - s.HeapReleased) //nolint:gosec // far below
+		return int(s.Sys - s.HeapReleased) // far below the maximum int
 	}
 	_, rest, _ := strings.Cut(string(b), "RssAnon:")
 	kb, err := strconv.Atoi(strings.Fields(rest)[0])

@@ -18,64 +18,81 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/cel"
 )
 
-// MeshOptions configure [NewMesh]. The zero value has Istio's defaults.
+// MeshOptions configures [NewMesh]. The zero value selects Istio's defaults.
 type MeshOptions struct {
-	// Version is the Istio version that istio_build shows (node metadata ISTIO_VERSION). Empty: "unknown".
+	// Version is the Istio version that the istio_build metric reports (node
+	// metadata ISTIO_VERSION). The default is "unknown".
 	Version string
-	// Buckets are the upper bounds for the histograms whose name in Envoy begins with the key: istiocustom.istio_request_bytes and the
-	// like, so "istiocustom" is for all. Of several keys that fit the shortest counts, which is the first one in Envoy's list. They
-	// come from the annotation sidecar.istio.io/statsHistogramBuckets. Default: Envoy's bounds.
+	// Buckets sets the upper bounds of histogram buckets, as the annotation
+	// sidecar.istio.io/statsHistogramBuckets does. Each key is a prefix of
+	// Envoy's histogram names, such as istiocustom.istio_request_bytes, so
+	// "istiocustom" matches all histograms. If several keys match, the shortest
+	// applies, because it is the first in Envoy's list. The default is Envoy's
+	// default bounds.
 	Buckets map[string][]float64
-	// Idle is how long a series lives without use. Default 25 hours: a series that begins anew shows nothing of its first requests in
-	// rate() and increase(), so that of a job that runs once a day has to be there still. When there are more than half of MaxSeries, [crowded] counts.
+	// Idle is how long an unused series is kept. The default is 25 hours, so
+	// that the series of a daily job survives between runs; rate() and
+	// increase() do not show the first requests of a newly created series.
+	// While the number of series exceeds half of MaxSeries, the timeout is at
+	// most 10 minutes.
 	Idle time.Duration
-	// MaxSeries bounds the label sets. Default 10,000: about 100 clients × 50 workloads × 2 outcomes, at some 2 KiB each.
+	// MaxSeries limits the number of label sets, which use about 2 KiB each.
+	// The default is 10,000, enough for about 100 clients × 50 workloads × 2
+	// outcomes.
 	MaxSeries int
-	// CEL compiles the expressions of configurations. nil: an environment of its own, which knows no node.
+	// CEL compiles the expressions in stats configurations. If it is nil, a new
+	// environment with an empty node is used.
 	CEL *cel.Env
-	// Logger is told once when MaxSeries is reached. nil: nobody is.
+	// Logger receives one warning the first time that MaxSeries is reached. It
+	// may be nil.
 	Logger *slog.Logger
-	// Now is the clock for expiry. Default time.Now.
+	// Now is the clock used to expire series. The default is time.Now.
 	Now func() time.Time
 }
 
-// envoyBounds are Envoy's default histogram bounds.
+// defaultBucketBounds holds Envoy's default upper bounds for histogram buckets.
 var defaultBucketBounds = []float64{
 	0.5, 1, 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10000, 30000, 60000, 300000, 600000, 1800000, 3600000,
 }
 
-const numShards = 64 // more than cores, so that requests rarely meet on one lock
+// numShards exceeds the number of CPU cores, so that requests rarely contend
+// for a shard's lock.
+const numShards = 64
 
-// Mesh keeps Istio's standard metrics. All methods may be called from any goroutine.
+// Mesh holds Istio's standard metrics. All methods are safe for concurrent use.
 type Mesh struct {
 	opts          MeshOptions
 	bucketBounds  [numMetrics][]float64
 	overflowCount atomic.Uint64
-	exemplarCount atomic.Int64 // of all series
+	exemplarCount atomic.Int64 // across all series
 	custom        customSeriesSet
 
 	shards [numShards]shard
 
-	mu             sync.RWMutex // guards the rest; always taken before a shard's lock, never while holding one
+	// mu guards the fields below. It must be acquired before a shard's lock,
+	// never while holding one.
+	mu             sync.RWMutex
 	byLabels       map[seriesID]*series
-	cells          map[cellID]*metricCell // of all series, but for what is switched off
+	cells          map[cellID]*metricCell // the cells of all enabled metrics
 	configs        map[string]*statsConfig
 	overflowSeries [numSeriesKinds]*series
 	lastSweep      time.Time
 }
 
 type shard struct {
-	lastHit atomic.Pointer[cacheEntry] // the one that was looked for last: mostly it is the next one, too
+	// lastHit is the most recently found entry, which usually serves the next
+	// lookup too.
+	lastHit atomic.Pointer[cacheEntry]
 	mu      sync.RWMutex
 	entries map[seriesKey]*cacheEntry
-	_       [24]byte // two shards do not share a cache line
+	_       [24]byte // keeps shards on separate cache lines
 }
 
-// entry is what a key leads to.
+// A cacheEntry maps one seriesKey to its series within a shard.
 type cacheEntry struct {
 	key seriesKey
 	*series
-	recentlyUsed atomic.Bool // it was used since the last sweep
+	recentlyUsed atomic.Bool // used since the last sweep
 }
 
 func (e *cacheEntry) touch(now int64) {
@@ -85,7 +102,7 @@ func (e *cacheEntry) touch(now int64) {
 	e.series.touch(now)
 }
 
-// NewMesh returns empty metrics.
+// NewMesh returns a Mesh that has no series yet.
 func NewMesh(o MeshOptions) *Mesh {
 	if o.Idle <= 0 {
 		o.Idle = 25 * time.Hour
@@ -118,7 +135,7 @@ func NewMesh(o MeshOptions) *Mesh {
 	return m
 }
 
-// customNamespace begins the names of Istio's metrics inside of Envoy.
+// istioStatPrefix is the prefix of the names of Istio's metrics inside Envoy.
 const istioStatPrefix = "istiocustom."
 
 func bucketBoundsFor(metric string, buckets map[string][]float64) []float64 {
@@ -132,15 +149,17 @@ func bucketBoundsFor(metric string, buckets map[string][]float64) []float64 {
 	return defaultBucketBounds
 }
 
-// Chain reports for the filter chains that have one stats configuration.
+// A Chain records metrics in a [Mesh] for the filter chains that share one
+// istio.stats configuration.
 type Chain struct {
 	mesh     *Mesh
 	config   *statsConfig
 	interval time.Duration
 }
 
-// Chain compiles the configuration of the filter istio.stats. unhonoured names the fields whose effect is missing, for the
-// field census; nil is none.
+// Chain compiles the configuration of an istio.stats filter. unsupported
+// describes each setting that has no effect, for the report of unsupported
+// configuration. It is nil if all settings are supported.
 func (m *Mesh) Chain(c *stats.PluginConfig) (chain *Chain, unsupported []string) {
 	p, interval, unsupported := compileStatsConfig(c, m.opts.CEL)
 	m.mu.Lock()
@@ -153,10 +172,12 @@ func (m *Mesh) Chain(c *stats.PluginConfig) (chain *Chain, unsupported []string)
 	return &Chain{mesh: m, config: p, interval: interval}, unsupported
 }
 
-// ReportingInterval is how often bytes of open TCP connections and messages of open gRPC streams are to be reported; 0: at their end only.
+// ReportingInterval returns how often the caller should report the bytes of
+// open TCP connections and the messages of open gRPC streams. Zero means that
+// they are reported only when they end.
 func (c *Chain) ReportingInterval() time.Duration { return c.interval }
 
-// ObserveHTTP counts one finished HTTP or gRPC request.
+// ObserveHTTP records one completed HTTP or gRPC request.
 func (c *Chain) ObserveHTTP(r *telemetry.Record) {
 	d, done := r.Duration.Get()
 	s := c.findSeries(r, c.Values(r), kindHTTP, int32(r.ResponseCode), r.GRPCStatus, r.Flags, d)
@@ -170,8 +191,10 @@ func (c *Chain) ObserveHTTP(r *telemetry.Record) {
 	c.observeCustom(r)
 }
 
-// ObserveMessages adds gRPC messages since the last report of the same stream. It is called every ReportingInterval and at the end of a
-// gRPC request. v is what [Chain.Values] has given for the stream.
+// ObserveMessages records the numbers of gRPC request and response messages
+// since the previous call for the same stream. Call it every
+// [Chain.ReportingInterval] and at the end of a gRPC request. v is the result
+// of [Chain.Values] for the stream.
 func (c *Chain) ObserveMessages(r *telemetry.Record, v Values, requests, responses uint64) {
 	d, _ := r.Duration.Get()
 	s := c.findSeries(r, v, kindGRPCMessages, 0, 0, 0, d)
@@ -179,13 +202,16 @@ func (c *Chain) ObserveMessages(r *telemetry.Record, v Values, requests, respons
 	s.cells[1].sum.Add(responses)
 }
 
-// Values are those of the configuration's expressions for one record.
+// Values holds the results of a chain's CEL expressions for one record, in an
+// opaque encoding. See [Chain.Values].
 type Values string
 
-// Dynamic tells whether the configuration has expressions. Without any, labels depend on who talks to whom alone.
+// Dynamic reports whether the chain's configuration contains CEL expressions.
+// If it does not, the labels of a stream depend only on its source and
+// destination.
 func (c *Chain) Dynamic() bool { return len(c.config.expressions) > 0 }
 
-// Values evaluates the expressions of the configuration.
+// Values evaluates the CEL expressions of the chain's configuration for r.
 func (c *Chain) Values(r *telemetry.Record) Values {
 	if !c.Dynamic() {
 		return ""
@@ -193,15 +219,18 @@ func (c *Chain) Values(r *telemetry.Record) Values {
 	return Values(c.config.expressions.evaluate(r))
 }
 
-// Connection is the metrics' side of one open TCP connection. It is used by one goroutine at a time.
+// A Connection records the metrics of one open TCP connection. It is not safe
+// for concurrent use.
 type Connection struct {
 	series                         *series
 	reportedSent, reportedReceived uint64
 	chain                          *Chain
 }
 
-// OpenTCP counts an opened connection. As in Istio the labels are fixed at that moment, so it is called once both peers are
-// known or the connection has ended, whichever is first.
+// OpenTCP records that a TCP connection was opened and returns a Connection for
+// further reports. As in Istio, the labels are fixed at this point. Call it as
+// soon as both peers are known, or when the connection ends if that happens
+// first.
 func (c *Chain) OpenTCP(r *telemetry.Record) Connection {
 	s := c.findSeries(r, c.Values(r), kindTCP, 0, 0, r.Flags, 0)
 	s.openConns.Add(1)
@@ -210,7 +239,8 @@ func (c *Chain) OpenTCP(r *telemetry.Record) Connection {
 	return Connection{series: s, chain: c}
 }
 
-// Report adds what has been transferred since the last report: the totals of the record's wire bytes are taken.
+// Report records the bytes transferred since the previous report. The wire byte
+// counts in r must be the totals for the connection so far.
 func (t *Connection) Report(r *telemetry.Record) {
 	if t.series == nil {
 		return
@@ -220,7 +250,8 @@ func (t *Connection) Report(r *telemetry.Record) {
 	t.reportedSent, t.reportedReceived = r.WireBytesSent, r.WireBytesReceived
 }
 
-// Close reports the rest and counts the closed connection. A second Close does nothing.
+// Close records the remaining bytes and counts the connection as closed.
+// Further calls do nothing.
 func (t *Connection) Close(r *telemetry.Record) {
 	if t.series == nil {
 		return
@@ -233,8 +264,10 @@ func (t *Connection) Close(r *telemetry.Record) {
 	t.chain.observeCustom(r)
 }
 
-// find returns the series for a record. In steady state it compares one key, or takes one read lock, and does not allocate
-// (save by expressions, if there are any).
+// findSeries returns the series in which r is counted, and creates it if
+// necessary. In steady state it compares one key or acquires one read lock. It
+// does not allocate, although the evaluation of expressions, if there are any,
+// does.
 func (c *Chain) findSeries(
 	r *telemetry.Record, v Values, sh seriesKind, code int32, grpc telemetry.GRPCStatus, flags telemetry.Flags,
 	d time.Duration,
@@ -252,14 +285,16 @@ func (c *Chain) findSeries(
 	now := r.Start.Unix() + int64(d/time.Second)
 	sd := &c.mesh.shards[k.shardIndex()]
 	if last := sd.lastHit.Load(); last != nil && last.key == k {
-		if last.touch(now); !last.deleted.Load() { // in this order: see sweepLocked
+		if last.touch(now); !last.deleted.Load() { // the order matters; see sweepLocked
 			return last.series
 		}
 	}
 	sd.mu.RLock()
 	e := sd.entries[k]
 	if e != nil {
-		e.touch(now) // under the lock: the sweeper decides under the write lock
+		// Touch under the read lock, because the sweep decides on expiry under
+		// the write lock.
+		e.touch(now)
 	}
 	sd.mu.RUnlock()
 	if e == nil {
@@ -271,17 +306,26 @@ func (c *Chain) findSeries(
 	return e.series
 }
 
-// shard spreads keys by what differs most between requests that run at the same time.
+// shardIndex returns the index of the shard that caches k. It hashes the fields
+// that vary most between concurrent requests.
 func (k *seriesKey) shardIndex() uint64 {
 	h := uint64(uintptr(unsafe.Pointer(k.source))) ^ uint64(uintptr(unsafe.Pointer(k.destination)))<<1 ^
 		uint64(uintptr(unsafe.Pointer(k.service)))<<2 ^ uint64(k.code)<<4 ^ uint64(k.flags)<<5
-	return (h * 0x9e3779b97f4a7c15) >> 58 // Fibonacci hashing, the top six bits
+	return (h * 0x9e3779b97f4a7c15) >> 58 // Fibonacci hashing; keep the top six bits
 }
 
-// create makes the series of a key, or finds it by its labels when only the pointers in the key are new. Where requests have more keys than are
-// kept, many come by here: these meet on no lock that others hold.
+// findOrCreateSeries returns the series for a key that is not cached, and
+// caches it. If only the pointers in k are new, it finds the existing series by
+// its labels. Otherwise it creates a series, or returns the overflow series if
+// the limit is reached.
+//
+// When there are more distinct keys than the cache can hold, many requests
+// reach this function, so finding an existing series needs only the read lock
+// on m.mu.
 func (m *Mesh) findOrCreateSeries(k seriesKey, r *telemetry.Record, now int64) *series {
-	id := computeSeriesID(&k, r) // before the lock: it takes longer than all that follows
+	// Compute the ID before locking, because that takes longer than the rest of
+	// this function.
+	id := computeSeriesID(&k, r)
 	m.mu.RLock()
 	s := m.existingSeriesLocked(id, &k)
 	if s != nil {
@@ -294,13 +338,14 @@ func (m *Mesh) findOrCreateSeries(k seriesKey, r *telemetry.Record, now int64) *
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	wall := m.opts.Now()
-	if wall.Sub(m.lastSweep) >= 10*sweepInterval { // nobody scrapes
+	if wall.Sub(m.lastSweep) >= 10*sweepInterval { // no scrape has triggered a sweep
 		m.sweepLocked(wall, noIdleLimit)
 	}
 	s = m.byLabels[id]
 	if s == nil {
 		if len(m.byLabels) >= m.opts.MaxSeries && wall.Sub(m.lastSweep) >= sweepIntervalWhenFull {
-			m.sweepLocked(wall, shortIdleTimeout) // not at each miss: it looks at everything
+			// Do not sweep on every miss, because a sweep scans all series.
+			m.sweepLocked(wall, shortIdleTimeout)
 		}
 		if len(m.byLabels) >= m.opts.MaxSeries {
 			s = m.overflowSeriesLocked(k)
@@ -314,12 +359,16 @@ func (m *Mesh) findOrCreateSeries(k seriesKey, r *telemetry.Record, now int64) *
 	return s
 }
 
-// idle is how long the series of a key lives without use, in seconds.
+// idleSeconds returns how long the series for k is kept without being used, in
+// seconds.
 func (k *seriesKey) idleSeconds(m *Mesh) int64 {
 	return int64(cmp.Or(k.config.idleTimeout, m.opts.Idle) / time.Second)
 }
 
-// knownLocked returns the series of an identity if there is nothing to change for it; nil: there is. The caller has the lock for reading.
+// existingSeriesLocked returns the series for id, or the overflow series if the
+// limit is reached, provided that nothing needs to be modified. It returns nil
+// if the caller must acquire the write lock to create a series, change its idle
+// timeout or run a sweep. The caller must hold m.mu for reading.
 func (m *Mesh) existingSeriesLocked(id seriesID, k *seriesKey) *series {
 	since := m.opts.Now().Sub(m.lastSweep)
 	s := m.byLabels[id]
@@ -334,18 +383,22 @@ func (m *Mesh) existingSeriesLocked(id seriesID, k *seriesKey) *series {
 	return s
 }
 
-// enter notes what a key leads to. The caller has the lock, so that no sweep comes between. A full shard forgets some of its keys, since peers may be replaced
-// faster than keys expire: their series stay, and are found by their labels.
+// cacheSeries records that k maps to s. The caller must hold m.mu, so that a
+// sweep cannot run concurrently.
+//
+// Peers can be replaced faster than keys expire, so a full shard evicts an
+// arbitrary key. The evicted key's series is kept and can still be found by its
+// labels.
 func (m *Mesh) cacheSeries(k seriesKey, s *series, now int64) {
 	s.touch(max(now, m.opts.Now().Unix()))
-	k.destinationName = strings.Clone(k.destinationName) // it may be a part of a request's head
+	k.destinationName = strings.Clone(k.destinationName) // may point into the request's headers
 	e := &cacheEntry{key: k, series: s}
 	e.recentlyUsed.Store(true)
 	sd := &m.shards[k.shardIndex()]
 	sd.mu.Lock()
 	defer sd.mu.Unlock()
 	if _, cached := sd.entries[k]; !cached && len(sd.entries) >= max(keysPerSeries*m.opts.MaxSeries/numShards, 1) {
-		for old := range sd.entries { // in no order
+		for old := range sd.entries { // evict an arbitrary key
 			delete(sd.entries, old)
 			break
 		}
@@ -353,7 +406,8 @@ func (m *Mesh) cacheSeries(k seriesKey, s *series, now int64) {
 	sd.entries[k] = e
 }
 
-// identify gives a record's labels to each metric of the key's shape, as the policy wants them.
+// computeSeriesID renders the labels of r for each metric of k's series kind,
+// with the rules of k's configuration applied.
 func computeSeriesID(k *seriesKey, r *telemetry.Record) seriesID {
 	labels := peerLabels(r, k.config.hostFallback)
 	switch k.kind {
@@ -400,7 +454,10 @@ func (m *Mesh) getOrCreateCellLocked(id cellID) *metricCell {
 	return c
 }
 
-// spillLocked is the series of what does not fit: no peer labels, but nothing is lost from the totals.
+// overflowSeriesLocked returns the series that counts the requests beyond the
+// MaxSeries limit, and counts the overflow. The series does not identify the
+// peers, but it keeps the totals correct. The caller must hold m.mu for
+// writing.
 func (m *Mesh) overflowSeriesLocked(k seriesKey) *series {
 	if m.overflowCount.Add(1) == 1 {
 		m.opts.Logger.Warn("reached the limit on label sets for Istio metrics; new label sets are merged into one "+
@@ -427,20 +484,27 @@ func (m *Mesh) forEachShard(f func(*shard)) {
 	}
 }
 
-// keysPerSeries is for how many keys there is room, on average: for 100,000 by default, which take 30 MB.
+// keysPerSeries is the average number of cached keys allowed per series. With
+// the default MaxSeries this permits 100,000 keys, which use 30 MB.
 const keysPerSeries = 10
 
-// crowdedSweep is how often room is looked for when there is none.
+// sweepIntervalWhenFull is the minimum interval between the sweeps that try to
+// free capacity while the series limit is reached.
 const sweepIntervalWhenFull = sweepInterval / 6
 
-// sweepEvery is how often a scrape removes idle series: often enough for the idle time to be kept to a tenth.
+// sweepInterval is the minimum interval between the sweeps that scrapes trigger
+// to remove idle series. It is short enough to enforce the idle timeout to
+// within a tenth.
 const sweepInterval = time.Minute
 
-// crowded is how long a series lives without use when there are many, which makes scrapes large: twice Prometheus' look-back of 5 minutes,
-// so that no query over a recent window loses its end.
+// shortIdleTimeout is how long an unused series is kept while there are many
+// series, which makes scrapes large. It is twice Prometheus's lookback period
+// of 5 minutes, so that queries over a recent window do not lose their last
+// samples.
 const shortIdleTimeout = 10 * time.Minute
 
-// forever leaves it to the configuration.
+// noIdleLimit is the maxIdle value for a sweep that applies only the configured
+// idle timeouts.
 const noIdleLimit time.Duration = math.MaxInt64
 
 func (m *Mesh) sweep(now time.Time) {
@@ -455,23 +519,34 @@ func (m *Mesh) sweep(now time.Time) {
 	}
 }
 
-// sweepLocked removes what was idle for longer than longest, or than its configuration says. No count is lost: a request that finds a series
-// through a key marks it used under that shard's lock, so either its key is still there when the sweep comes by and the mark keeps the
-// series, or the key is gone and the request comes to create, which waits for the sweep. A request that finds it as the shard's last one
-// holds no lock: it marks the series used and then looks whether it is gone, and the sweep says that it is gone and then looks whether it
-// was used. One of them sees the other.
+// sweepLocked removes the series that have been unused for longer than maxIdle
+// or their configured idle timeout, whichever is shorter. The caller must hold
+// m.mu for writing.
 //
-// Keys go earlier, when no request has used them since the last sweep: they hold on to the configuration that they were made from.
+// No count is lost to a concurrent sweep. A request that finds a series in a
+// shard's map marks the series as used while it holds the shard's lock. Either
+// that happens before the sweep visits the shard, and the series is kept, or
+// the key has been removed, and the request waits for the sweep in
+// findOrCreateSeries.
+//
+// A request that finds a series through a shard's lastHit holds no lock. It
+// marks the series as used and then checks the deleted flag, while the sweep
+// sets the deleted flag and then checks for use again. At least one side sees
+// the other's write.
+//
+// Keys are removed sooner than series, as soon as they go unused for one sweep,
+// because they keep the configuration that they were built from in memory.
 func (m *Mesh) sweepLocked(now time.Time, maxIdle time.Duration) {
 	m.lastSweep = now
 	unix, maxIdleSeconds := now.Unix(), int64(maxIdle/time.Second)
 	m.forEachShard(func(sh *shard) {
 		if last := sh.lastHit.Load(); last != nil &&
 			(!last.recentlyUsed.Load() || last.isExpired(unix, maxIdleSeconds)) {
-			sh.lastHit.Store(nil) // which frees its memory
+			sh.lastHit.Store(nil) // let the entry be garbage collected
 		}
 		for k, e := range sh.entries {
-			if !e.recentlyUsed.Swap(false) || e.isExpired(unix, maxIdleSeconds) || e.isOverflow { // what spilled may have room now
+			// A key that overflowed may fit within the limit now.
+			if !e.recentlyUsed.Swap(false) || e.isExpired(unix, maxIdleSeconds) || e.isOverflow {
 				delete(sh.entries, k)
 			}
 		}

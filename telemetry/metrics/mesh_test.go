@@ -68,8 +68,9 @@ func renderMetrics(t *testing.T, m *Mesh) string {
 	return b.String()
 }
 
-// The whole output for one request of each kind and one connection. A renamed metric or label changes the file, and with it
-// every dashboard of every user: do not update it without need.
+// TestMetricsMatchGoldenFile compares the complete output for one request of
+// each kind and one TCP connection with a golden file. Do not update the file
+// lightly: renaming a metric or label breaks every user's dashboards.
 func TestMetricsMatchGoldenFile(t *testing.T) {
 	m := NewMesh(MeshOptions{Version: "1.31.4", Now: fixedClock(testStartTime)})
 	c := mustNewChain(t, m, waypointStatsConfig)
@@ -77,11 +78,11 @@ func TestMetricsMatchGoldenFile(t *testing.T) {
 	r := httpRecord()
 	c.ObserveHTTP(&r)
 
-	r = httpRecord() // denied: nothing was sent upstream
+	r = httpRecord() // denied; nothing was sent upstream
 	r.ResponseCode, r.Destination, r.Duration = 403, nil, telemetry.Took(0)
 	c.ObserveHTTP(&r)
 
-	r = httpRecord() // failed
+	r = httpRecord() // upstream connection failure
 	r.ResponseCode, r.Flags = 503,
 		telemetry.FlagsOf(telemetry.FlagUpstreamConnectionFailure, telemetry.FlagUpstreamRetryLimitExceeded)
 	c.ObserveHTTP(&r)
@@ -91,7 +92,7 @@ func TestMetricsMatchGoldenFile(t *testing.T) {
 	c.ObserveMessages(&r, "", 2, 5)
 	c.ObserveHTTP(&r)
 
-	r = telemetry.Record{Start: testStartTime} // nothing known: plain text client, no route, client gone
+	r = telemetry.Record{Start: testStartTime} // plaintext client, no route, no response
 	c.ObserveHTTP(&r)
 
 	r = httpRecord()
@@ -101,7 +102,7 @@ func TestMetricsMatchGoldenFile(t *testing.T) {
 	conn.Report(&r)
 	r.WireBytesReceived, r.WireBytesSent = 15, 21
 	conn.Close(&r)
-	conn.Close(&r) // once only
+	conn.Close(&r) // the second Close has no effect
 
 	got := renderMetrics(t, m)
 	const file = "testdata/istio.txt"
@@ -119,8 +120,9 @@ func TestMetricsMatchGoldenFile(t *testing.T) {
 	}
 }
 
-// Names and labels are those of the Istio waypoint, spelled out here apart from the code and the golden file, and the text
-// is what a Prometheus parser accepts.
+// TestMetricNamesAndLabelsMatchIstio verifies that the golden file can be
+// parsed by Prometheus and has the metric and label names of Istio's waypoint.
+// The names are listed here independently of the code and the golden file.
 func TestMetricNamesAndLabelsMatchIstio(t *testing.T) {
 	peers := "reporter source_workload source_canonical_service source_canonical_revision " +
 		"source_workload_namespace source_principal source_app source_version source_cluster " +
@@ -203,7 +205,8 @@ func TestSteadyStateDoesNotAllocate(t *testing.T) {
 	}
 }
 
-// A peer that is described anew (another pointer, the same values) stays in its series.
+// TestEqualPeersShareASeries verifies that a new Peer with the same field
+// values is counted in the existing series.
 func TestEqualPeersShareASeries(t *testing.T) {
 	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime)})
 	c := mustNewChain(t, m, waypointStatsConfig)
@@ -219,7 +222,8 @@ func TestEqualPeersShareASeries(t *testing.T) {
 	}
 }
 
-// Idle series vanish; used ones, and those of open connections, stay with their counts.
+// TestIdleSeriesExpire verifies that idle series are removed, while series that
+// are in use or belong to open connections keep their counts.
 func TestIdleSeriesExpire(t *testing.T) {
 	now := testStartTime
 	m := NewMesh(MeshOptions{Now: func() time.Time { return now }, Idle: 10 * time.Minute})
@@ -259,7 +263,9 @@ func TestIdleSeriesExpire(t *testing.T) {
 	}
 }
 
-// Beyond the cap requests are still counted, in a series without peers, and the overflow shows.
+// TestSeriesBeyondLimitOverflow verifies that requests beyond MaxSeries are
+// counted in a series without peer labels, and that the overflow is visible in
+// the metrics and the log.
 func TestSeriesBeyondLimitOverflow(t *testing.T) {
 	var log strings.Builder
 	m := NewMesh(MeshOptions{
@@ -293,7 +299,8 @@ func TestSeriesBeyondLimitOverflow(t *testing.T) {
 	}
 }
 
-// Configured differences: drop, removed tags, constant dimensions; and what is not honoured is named.
+// TestMetricOverrides verifies dropped metrics, removed tags and constant
+// dimensions, and that unsupported settings are reported by name.
 func TestMetricOverrides(t *testing.T) {
 	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime)})
 	c, unsupported := m.Chain(&stats.PluginConfig{
@@ -315,7 +322,9 @@ func TestMetricOverrides(t *testing.T) {
 		Workload: "productpage-v1", Namespace: "default", CanonicalService: "productpage", CanonicalRevision: "v1",
 		App: "other", Version: "v1",
 	}
-	c.ObserveHTTP(&r) // differs only in labels that requests_total does not show
+	// This request differs only in labels that the overrides hide in
+	// requests_total.
+	c.ObserveHTTP(&r)
 	got := renderMetrics(t, m)
 	if strings.Contains(got, "istio_request_bytes") || !strings.Contains(got, "istio_response_bytes") {
 		t.Errorf("drop acts on the wrong metrics")
@@ -341,7 +350,8 @@ func TestMetricOverrides(t *testing.T) {
 	}
 }
 
-// Configurations that only look alike have series of their own.
+// TestSimilarConfigsAreNotMerged verifies that two different configurations get
+// separate series even if their naive string forms are equal.
 func TestSimilarConfigsAreNotMerged(t *testing.T) {
 	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime)})
 	r := httpRecord()
@@ -355,7 +365,8 @@ func TestSimilarConfigsAreNotMerged(t *testing.T) {
 	}
 }
 
-// Destinations without a service of the control plane's.
+// TestDestinationServiceFallbacks covers destinations for which the control
+// plane provides no service, or an incomplete one.
 func TestDestinationServiceFallbacks(t *testing.T) {
 	for _, c := range []struct {
 		r         telemetry.Record
@@ -375,13 +386,15 @@ func TestDestinationServiceFallbacks(t *testing.T) {
 	}
 }
 
-// A request may put what it found into its shard long after that has been swept away. The next one counts in a series that is shown.
+// TestStaleLastHitIsIgnored simulates a request that stores an entry in its
+// shard's lastHit long after the series was swept. The next request must be
+// counted in a series that is exported.
 func TestStaleLastHitIsIgnored(t *testing.T) {
 	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime)})
 	c := mustNewChain(t, m, waypointStatsConfig)
 	r := httpRecord()
-	c.ObserveHTTP(&r) // makes the series
-	c.ObserveHTTP(&r) // finds it
+	c.ObserveHTTP(&r) // creates the series
+	c.ObserveHTTP(&r) // finds it and sets lastHit
 	i := 0
 	for m.shards[i].lastHit.Load() == nil {
 		i++
@@ -398,7 +411,8 @@ func TestStaleLastHitIsIgnored(t *testing.T) {
 	}
 }
 
-// Observing, scraping and sweeping at once loses nothing.
+// TestConcurrentSweepLosesNoCounts verifies that no count is lost when
+// requests, scrapes and sweeps run concurrently.
 func TestConcurrentSweepLosesNoCounts(t *testing.T) {
 	m := NewMesh(MeshOptions{})
 	c := mustNewChain(t, m, waypointStatsConfig)
@@ -430,8 +444,9 @@ func TestConcurrentSweepLosesNoCounts(t *testing.T) {
 	}
 }
 
-// The label grpc_response_status as Envoy finds it: trailers and heads give a number, and an answer without one has what its HTTP status
-// maps to.
+// TestGRPCResponseStatusLabel verifies that the label grpc_response_status is
+// computed as in Envoy: from grpc-status if the response has one, and from the
+// HTTP status otherwise.
 func TestGRPCResponseStatusLabel(t *testing.T) {
 	for _, c := range []struct {
 		grpc   bool
@@ -452,7 +467,8 @@ func TestGRPCResponseStatusLabel(t *testing.T) {
 	}
 }
 
-// What a later override says of a label replaces what an earlier one said, and names are made such that Prometheus takes them.
+// TestLaterOverrideWins verifies that a later override of a label replaces an
+// earlier one, and that label names are sanitized for Prometheus.
 func TestLaterOverrideWins(t *testing.T) {
 	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime)})
 	c, unsupported := m.Chain(&stats.PluginConfig{Reporter: stats.Reporter_SERVER_GATEWAY,
@@ -511,10 +527,12 @@ func TestCustomHistogramBuckets(t *testing.T) {
 	}
 }
 
-// Label values are hostile: quotes, line breaks, bytes that are not UTF-8. The scrape stays readable.
+// TestLabelValuesAreEscaped verifies that a scrape can still be parsed if label
+// values contain quotes, line breaks and invalid UTF-8.
 func TestLabelValuesAreEscaped(t *testing.T) {
 	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime)})
-	c, _ := m.Chain(&stats.PluginConfig{Reporter: stats.Reporter_SERVER_GATEWAY}) // the Host header may become a label
+	// Allows the Host header as a label value.
+	c, _ := m.Chain(&stats.PluginConfig{Reporter: stats.Reporter_SERVER_GATEWAY})
 	r := telemetry.Record{Start: testStartTime, Authority: "a\"b\\c\nd\xff}"}
 	c.ObserveHTTP(&r)
 	parser := expfmt.NewTextParser(model.LegacyValidation)

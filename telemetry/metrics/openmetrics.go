@@ -8,30 +8,41 @@ import (
 	"github.com/prometheus/common/expfmt"
 )
 
-// openMetricsType is the version that Prometheus asks for.
+// openMetricsContentType is the content type of the OpenMetrics version that
+// Prometheus requests.
 const openMetricsContentType = "application/openmetrics-text; version=1.0.0; charset=utf-8"
 
-// wantsOpenMetrics tells whether a scraper would rather have OpenMetrics, as Prometheus would, unless it is told otherwise.
+// wantsOpenMetrics reports whether the Accept header in h prefers OpenMetrics
+// to the text format. Prometheus prefers it by default.
 func wantsOpenMetrics(h http.Header) bool {
-	f := expfmt.NegotiateAccept(h, expfmt.FmtText, expfmt.FmtOpenMetrics_1_0_0, expfmt.FmtOpenMetrics_0_0_1) // */* is text
+	// */* selects the text format.
+	f := expfmt.NegotiateAccept(h, expfmt.FmtText, expfmt.FmtOpenMetrics_1_0_0, expfmt.FmtOpenMetrics_0_0_1)
 	return f.FormatType() == expfmt.TypeOpenMetrics
 }
 
-// openMetrics turns the text format into OpenMetrics as it is written. Samples stay as they are, names and le included, so that it makes
-// no difference to queries which of the two a Prometheus has asked for.
+// An openMetricsWriter converts the Prometheus text format to OpenMetrics as it
+// is written. Samples pass through unchanged, including their names and le
+// labels, so queries work the same whichever format Prometheus scraped.
 //
-// OpenMetrics 1.0 wants the names of counters to end in _total. Those of Envoy do not, and dashboards know them so. They are counters all the same: Prometheus and
-// the OpenTelemetry collector, which scrapes with Prometheus's code, take them for that, where one of an unknown type would arrive as a gauge. One that would share
-// its family's name with a gauge, as go_memstats_alloc_bytes_total would, keeps _total in it.
+// OpenMetrics 1.0 requires counter names to end in _total. Envoy's counter
+// names do not, and dashboards depend on those names. They are declared as
+// counters anyway. Prometheus accepts that, as does the OpenTelemetry
+// Collector, which scrapes with Prometheus's code, whereas a metric of unknown
+// type would be imported as a gauge.
+//
+// A counter keeps _total in its family name if the name would otherwise collide
+// with a gauge, as go_memstats_alloc_bytes_total would.
 type openMetricsWriter struct {
 	w            io.Writer
-	seenFamilies map[string]bool // families that are there
-	partialLine  []byte          // of a line that has not ended yet
-	pendingHelp  []byte          // of the family to come, whose type is not known yet
+	seenFamilies map[string]bool // family names already written
+	partialLine  []byte          // input after the last newline
+	pendingHelp  []byte          // HELP line waiting for its TYPE line
 	out          []byte
 }
 
-// Write takes part of the text.
+// Write converts the complete lines of the text format in b and writes them to
+// the underlying writer. It buffers an incomplete last line until the next
+// call.
 func (o *openMetricsWriter) Write(b []byte) (int, error) {
 	text := b
 	if len(o.partialLine) > 0 {
@@ -55,9 +66,9 @@ func (o *openMetricsWriter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// end ends the exposition.
+// writeEOF writes the marker that ends an OpenMetrics exposition.
 func (o *openMetricsWriter) writeEOF() {
-	_, _ = io.WriteString(o.w, "# EOF\n") // fails only if the scraper has gone
+	_, _ = io.WriteString(o.w, "# EOF\n") // fails only if the scraper disconnected
 }
 
 func (o *openMetricsWriter) convertLine(line []byte) {
@@ -71,7 +82,9 @@ func (o *openMetricsWriter) convertLine(line []byte) {
 	}
 }
 
-// family writes a family's type, and its help, which is quoted otherwise than in the text format.
+// writeFamilyHeader appends a family's HELP and TYPE lines to the output.
+// declared is the name and type from a TYPE line. Unlike the text format,
+// OpenMetrics requires quotes in the help string to be escaped.
 func (o *openMetricsWriter) writeFamilyHeader(declared []byte) {
 	name, kind, _ := bytes.Cut(declared, []byte(" "))
 	written := name

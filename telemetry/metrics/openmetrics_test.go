@@ -13,7 +13,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// prometheusAccepts is what a Prometheus with default settings sends.
+// prometheusAcceptHeader is the Accept header that Prometheus sends by default.
 const prometheusAcceptHeader = "application/openmetrics-text;version=1.0.0;escaping=allow-utf-8;q=0.6,application/openmetrics-text;version=0.0.1;q=0.5," +
 	"text/plain;version=1.0.0;escaping=allow-utf-8;q=0.4,text/plain;version=0.0.4;q=0.3,*/*;q=0.2"
 
@@ -26,7 +26,9 @@ func scrapeWithAccept(t *testing.T, h http.Handler, accept string) (contentType,
 	return w.Header().Get("Content-Type"), w.Body.String()
 }
 
-// A bucket of durations leads to the trace of a request that was sampled; of others, and in the text format, there is nothing.
+// TestExemplarsLinkToSampledTraces verifies that a duration bucket has an
+// exemplar for its latest sampled request. Unsampled requests and the text
+// format produce no exemplars.
 func TestExemplarsLinkToSampledTraces(t *testing.T) {
 	r := NewRegistry(MeshOptions{Now: fixedClock(testStartTime)}, nil)
 	c := mustNewChain(t, r.Mesh, waypointStatsConfig)
@@ -36,7 +38,7 @@ func TestExemplarsLinkToSampledTraces(t *testing.T) {
 		c.ObserveHTTP(&x)
 	}
 	observe(12*time.Millisecond, "aaaa", true)
-	observe(20*time.Millisecond, "bbbb", true) // the same bucket, later
+	observe(20*time.Millisecond, "bbbb", true) // replaces the exemplar in the same bucket
 	observe(80*time.Millisecond, "cccc", false)
 	observe(2*time.Hour, "dddd", true)
 
@@ -67,7 +69,8 @@ func TestExemplarsLinkToSampledTraces(t *testing.T) {
 		"": false, "*/*": false, "text/plain": false, "text/html,*/*;q=0.8": false,
 		"text/plain;version=0.0.4;q=0.5,application/openmetrics-text;q=0.4": false,
 		"application/openmetrics-text":                                      true, prometheusAcceptHeader: true,
-		// with native histograms on: we have no protobuf
+		// With native histograms enabled, Prometheus prefers protobuf, which is
+		// not supported.
 		"application/vnd.google.protobuf;proto=io.prometheus.client.MetricFamily;encoding=delimited;q=0.7," +
 			prometheusAcceptHeader: true,
 	} {
@@ -87,7 +90,8 @@ func exemplarTimestamp(after time.Duration) string {
 	return fmt.Sprintf("%.3f", float64(testStartTime.Add(after).UnixMilli())/1000)
 }
 
-// Names stay as they are in the text format, whatever a counter is called.
+// TestOpenMetricsKeepsSampleNames verifies that sample names are the same as in
+// the text format, whether or not a counter's name ends in _total.
 func TestOpenMetricsKeepsSampleNames(t *testing.T) {
 	r := NewRegistry(MeshOptions{}, nil)
 	r.Stats.Counter("cluster_manager.cds.update_success").Inc()
@@ -108,7 +112,8 @@ func TestOpenMetricsKeepsSampleNames(t *testing.T) {
 	}
 }
 
-// No family is there twice: strict parsers refuse such an answer.
+// TestOpenMetricsFamiliesAreUnique verifies that no family is declared twice,
+// because strict parsers reject such a response.
 func TestOpenMetricsFamiliesAreUnique(t *testing.T) {
 	_, text := scrapeWithAccept(t, NewRegistry(MeshOptions{}, nil).MergedHandler(), prometheusAcceptHeader)
 	families := map[string]bool{}
@@ -127,7 +132,8 @@ func TestOpenMetricsFamiliesAreUnique(t *testing.T) {
 	}
 }
 
-// Exemplars do not grow without bound, and go with their series.
+// TestExemplarsAreBounded verifies that the number of exemplars is limited, and
+// that they are removed with their series.
 func TestExemplarsAreBounded(t *testing.T) {
 	now := testStartTime
 	m := NewMesh(MeshOptions{Now: func() time.Time { return now }, Idle: 10 * time.Minute})
@@ -143,7 +149,7 @@ func TestExemplarsAreBounded(t *testing.T) {
 	if n := m.exemplarCount.Load(); n != maxExemplars {
 		t.Errorf("%d exemplars", n)
 	}
-	now = now.Add(3 * time.Hour) // the longest request took one
+	now = now.Add(3 * time.Hour) // the longest request took one hour
 	renderMetrics(t, m)
 	if n := m.exemplarCount.Load(); n != 0 {
 		t.Errorf("%d exemplars are left of series that are gone", n)

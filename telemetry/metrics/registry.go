@@ -14,23 +14,27 @@ import (
 	"github.com/prometheus/common/expfmt"
 )
 
-// AgentPrefix is what pilot-agent puts before the name of each of its metrics; go_* and process_* get it too.
+// AgentPrefix is the prefix that pilot-agent adds to the names of all its
+// metrics, including go_* and process_*.
 const AgentPrefix = "istio_agent_"
 
-// Registry is all metrics of the process. The fields may be used from any goroutine.
+// A Registry holds all metrics of the process. Its exported fields are safe for
+// concurrent use.
 type Registry struct {
-	// Mesh are Istio's standard metrics.
+	// Mesh holds Istio's standard metrics.
 	Mesh *Mesh
-	// Stats are the counters with Envoy's names.
+	// Stats holds the counters and gauges that have Envoy's names.
 	Stats *Stats
-	// Decisions count what authorization policy decides.
+	// Decisions counts authorization decisions by policy.
 	Decisions *Decisions
-	// Routes count requests by route while somebody looks.
+	// Routes counts requests by route while a client such as "waypoint top" is
+	// polling.
 	Routes *Routes
-	// Proxy takes collectors of the proxy's own metrics, under their own names. They show on 15090 and 15020.
+	// Proxy registers collectors for the proxy's own metrics. They are served
+	// under their registered names on ports 15090 and 15020.
 	Proxy prometheus.Registerer
-	// Agent takes collectors of the agent's metrics; the name that is registered gets the prefix istio_agent_. They show on
-	// 15020 only.
+	// Agent registers collectors for the agent's metrics. They are served with
+	// the prefix istio_agent_, on port 15020 only.
 	Agent prometheus.Registerer
 
 	proxy, agent   *prometheus.Registry
@@ -39,7 +43,8 @@ type Registry struct {
 	log            *slog.Logger
 }
 
-// NewRegistry returns a registry that already has the agent's process and Go metrics. log may be nil.
+// NewRegistry returns a registry in which the agent's process and Go runtime
+// metrics are already registered. log may be nil.
 func NewRegistry(o MeshOptions, log *slog.Logger) *Registry {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
@@ -63,7 +68,9 @@ func NewRegistry(o MeshOptions, log *slog.Logger) *Registry {
 	return r
 }
 
-// WriteProxy writes what the proxy measures: Istio's metrics, Envoy's stats, and the collectors of Proxy.
+// WriteProxy writes the proxy's metrics to w in the Prometheus text format:
+// those of r.Mesh, r.Stats and r.Decisions, followed by the collectors
+// registered with r.Proxy.
 func (r *Registry) WriteProxy(w io.Writer) error { return r.writeProxy(w, false) }
 
 func (r *Registry) writeProxy(w io.Writer, exemplars bool) error {
@@ -79,11 +86,14 @@ func (r *Registry) writeProxy(w io.Writer, exemplars bool) error {
 	return writeGathered(w, r.proxy)
 }
 
-// WriteAgent writes what the agent measures, with the prefix.
+// WriteAgent writes the agent's metrics to w in the Prometheus text format,
+// with [AgentPrefix] before each name.
 func (r *Registry) WriteAgent(w io.Writer) error { return writeGathered(w, r.agent) }
 
 func writeGathered(w io.Writer, g prometheus.Gatherer) error {
-	families, err := g.Gather() // on an error what could be gathered is there: write that, then tell
+	// Gather returns partial results with an error. Write them before returning
+	// the error.
+	families, err := g.Gather()
 	for _, f := range families {
 		if _, werr := expfmt.MetricFamilyToText(w, f); werr != nil {
 			return werr
@@ -92,15 +102,18 @@ func writeGathered(w io.Writer, g prometheus.Gatherer) error {
 	return err
 }
 
-// ProxyHandler answers /stats/prometheus on 15090.
+// ProxyHandler returns the handler for /stats/prometheus on port 15090, which
+// serves the proxy's metrics.
 func (r *Registry) ProxyHandler() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		serveScrape(w, req, r.writeProxySection)
 	})
 }
 
-// MergedHandler answers /stats/prometheus and /metrics on 15020: first the agent's metrics, then the proxy's. The status is
-// 200 whatever fails; failures are counted in istio_agent_scrape_failures_total.
+// MergedHandler returns the handler for /stats/prometheus and /metrics on port
+// 15020, which serves the agent's metrics followed by the proxy's. It responds
+// with status 200 even if a part fails, and counts the failure in
+// istio_agent_scrape_failures_total.
 func (r *Registry) MergedHandler() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		r.scrapeCount.Inc()
@@ -122,14 +135,18 @@ func (r *Registry) writeSection(w io.Writer, name string, f func(io.Writer) erro
 	}
 }
 
-// gzips compress with little effort: a scrape of 2,000 label sets, 130 MB, takes a third of the time that the default does, and shrinks to a
-// sixtieth all the same.
+// gzipWriterPool holds gzip writers with a low compression level. For a 130 MB
+// scrape of 2,000 label sets, this level takes a third of the default level's
+// time and still compresses to one sixtieth of the size.
 var gzipWriterPool = sync.Pool{New: func() any {
-	z, _ := gzip.NewWriterLevel(io.Discard, 2) // fails only for a level that there is not
+	z, _ := gzip.NewWriterLevel(io.Discard, 2) // fails only for an invalid level
 	return z
 }}
 
-// respond writes the text format, or with exemplars OpenMetrics if the scraper would rather have that; compressed if it accepts gzip.
+// serveScrape responds to a scrape with the metrics that write produces. It
+// uses OpenMetrics with exemplars if the scraper prefers that format, and the
+// Prometheus text format otherwise. The response is compressed if the scraper
+// accepts gzip.
 func serveScrape(w http.ResponseWriter, req *http.Request, write func(w io.Writer, exemplars bool)) {
 	w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
 	body := func(w io.Writer) { write(w, false) }
@@ -149,7 +166,7 @@ func serveScrape(w http.ResponseWriter, req *http.Request, write func(w io.Write
 	z := gzipWriterPool.Get().(*gzip.Writer)
 	z.Reset(w)
 	body(z)
-	_ = z.Close() // fails only if the scraper has gone
+	_ = z.Close() // fails only if the scraper disconnected
 	gzipWriterPool.Put(z)
 }
 

@@ -108,7 +108,9 @@ func scrape(t *testing.T, h http.Handler, encoding string) string {
 	return string(out)
 }
 
-// 15090 shows the proxy, 15020 the agent and then the proxy; both are what a Prometheus parser reads.
+// TestProxyAndMergedHandlers verifies that port 15090 serves the proxy's
+// metrics, that port 15020 serves the agent's followed by the proxy's, and that
+// Prometheus can parse the output.
 func TestProxyAndMergedHandlers(t *testing.T) {
 	r := NewRegistry(MeshOptions{Version: "1.31.4"}, nil)
 	r.Stats.Counter("cluster_manager.cds.update_success").Inc()
@@ -156,7 +158,9 @@ func (failingCollector) Collect(ch chan<- prometheus.Metric) {
 
 var failingCollectorDesc = prometheus.NewDesc("waypoint_broken", "x", nil, nil)
 
-// A collector that fails spoils neither the answer nor the other metrics, and is counted.
+// TestFailingCollectorIsIsolated verifies that a failing collector affects
+// neither the response status nor the other metrics, and that the failure is
+// counted.
 func TestFailingCollectorIsIsolated(t *testing.T) {
 	r := NewRegistry(MeshOptions{}, nil)
 	r.Proxy.MustRegister(failingCollector{})

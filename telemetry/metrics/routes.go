@@ -12,11 +12,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// Routes count requests by route while somebody looks: `waypoint top`, through the admin port. While nobody does, a request costs one
-// load of a flag, which is why these are no metrics that are always there.
+// Routes counts requests by route, but only while a client such as "waypoint
+// top" is polling the admin port. These counters are not regular metrics so
+// that, the rest of the time, a request costs only one atomic load.
 //
-// The zero value counts nothing until [Routes.Snapshot] is called first, and stops half a minute after it was called last. All methods
-// may be called from any goroutine; those of a nil *Routes do nothing.
+// The zero value starts counting at the first call to [Routes.Snapshot] and
+// stops 30 seconds after the last one. All methods are safe for concurrent use.
+// [Routes.On] and [Routes.Snapshot] may be called on a nil *Routes.
 type Routes struct {
 	enabled atomic.Bool
 
@@ -27,8 +29,8 @@ type Routes struct {
 	startedAt time.Time
 }
 
-// A RouteKey identifies a route of a Service. Service and Port are those that the
-// client called. TCP sessions have the route "tcp".
+// A RouteKey identifies a route of a Service. Service and Port are those that
+// the client called. TCP sessions have the route "tcp".
 type RouteKey struct {
 	Service string `json:"service"`
 	Port    uint16 `json:"port"`
@@ -45,11 +47,14 @@ type RouteCounts struct {
 	Requests uint64 `json:"requests"`
 	Errors   uint64 `json:"errors"`
 	Denied   uint64 `json:"denied"`
-	// Durations are those of all that was not denied.
+	// Durations is the latency histogram of the requests that were not denied.
+	// Empty buckets are omitted.
 	Durations []DurationCount `json:"durations"`
 }
 
-// DurationCount is how many took at most so many microseconds, and longer than the one before.
+// A DurationCount is one bucket of a latency histogram. Count is the number of
+// requests that took at most Micros microseconds and longer than the previous
+// bucket's bound.
 type DurationCount struct {
 	Micros uint64 `json:"us"`
 	Count  uint64 `json:"count"`
@@ -61,20 +66,24 @@ type routeCounters struct {
 }
 
 const (
-	// watched is how long one look keeps the counting on.
+	// routeWatchTimeout is how long counting continues after a call to
+	// [Routes.Snapshot].
 	routeWatchTimeout = 30 * time.Second
-	// maxRoutes bounds what is kept; others are counted together.
+	// maxRoutes limits the number of routes that are counted separately.
+	// Further routes are counted together as "other".
 	maxRoutes = 2000
 
-	// A power of two is divided into eight, so a quantile is right within an eighth.
+	// bucketsPerOctave is the number of duration buckets per power of two. With
+	// eight, a quantile is accurate to within one eighth.
 	bucketsPerOctave   = 8
-	numDurationBuckets = 40 * bucketsPerOctave // up to two weeks
+	numDurationBuckets = 40 * bucketsPerOctave // covers durations of up to two weeks
 )
 
-// On tells whether anybody looks.
+// On reports whether requests are currently being counted.
 func (t *Routes) On() bool { return t != nil && t.enabled.Load() }
 
-// Observe counts one finished request, or TCP session.
+// Observe counts one completed request or TCP session. Call it only if
+// [Routes.On] returns true.
 func (t *Routes) Observe(r *telemetry.Record) {
 	k := routeKeyFor(r)
 	t.observeCaller(r, k.Service)
@@ -102,7 +111,7 @@ func (t *Routes) getOrCreateCounters(k RouteKey) *routeCounters {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.byRoute == nil {
-		return nil // it ended just now
+		return nil // counting has just stopped
 	}
 	if len(t.byRoute) >= maxRoutes && t.byRoute[k] == nil {
 		k = RouteKey{Route: "other"}
@@ -124,16 +133,19 @@ func routeKeyFor(r *telemetry.Record) RouteKey {
 	return k
 }
 
-// durationBucket is the bucket of a duration: exact below eight microseconds, then eight for each power of two.
+// durationBucket returns the bucket index for a duration of us microseconds.
+// Each duration below eight microseconds has its own bucket, and above that
+// there are eight buckets per power of two.
 func durationBucket(us uint64) int {
 	if us < bucketsPerOctave {
 		return int(us)
 	}
-	octave := bits.Len64(us) - 4 // 8..15 is octave 0
+	octave := bits.Len64(us) - 4 // 8 to 15 is octave 0
 	return min(bucketsPerOctave+octave*bucketsPerOctave+int(us>>octave)-bucketsPerOctave, numDurationBuckets-1)
 }
 
-// durationBound is the longest duration in a bucket.
+// bucketUpperBound returns the longest duration, in microseconds, that falls
+// into bucket i.
 func bucketUpperBound(i int) uint64 {
 	if i < bucketsPerOctave {
 		return uint64(i)
@@ -142,7 +154,9 @@ func bucketUpperBound(i int) uint64 {
 	return (bucketsPerOctave+part+1)<<octave - 1
 }
 
-// Snapshot returns what was counted, the busiest first, and since when; it begins to count, or goes on for another half minute.
+// Snapshot returns the counts for all routes, busiest first, and the time at
+// which counting started. It also starts counting if necessary, and keeps
+// counting enabled for the next 30 seconds.
 func (t *Routes) Snapshot() (counts []RouteCounts, since time.Time) {
 	if t == nil {
 		return nil, time.Time{}
@@ -161,7 +175,9 @@ func (t *Routes) Snapshot() (counts []RouteCounts, since time.Time) {
 	t.mu.Unlock()
 	for k, c := range all {
 		r := RouteCounts{RouteKey: k, Errors: c.errors.Load(), Denied: c.denied.Load(), Durations: []DurationCount{}}
-		r.Requests = c.requests.Load() // last, since it is counted first: there are never more errors than requests
+		// Load requests last. Observe increments it first, so a snapshot never
+		// has more errors than requests.
+		r.Requests = c.requests.Load()
 		for i := range c.durations {
 			if n := c.durations[i].Load(); n > 0 {
 				r.Durations = append(r.Durations, DurationCount{bucketUpperBound(i), n})
@@ -176,7 +192,7 @@ func (t *Routes) Snapshot() (counts []RouteCounts, since time.Time) {
 	return counts, since
 }
 
-// stop forgets all.
+// stop disables counting and discards all counts.
 func (t *Routes) stop() {
 	t.mu.Lock()
 	defer t.mu.Unlock()

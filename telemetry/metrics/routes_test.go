@@ -9,7 +9,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// Each duration is in a bucket whose bound is at most an eighth above it, and bounds rise.
+// TestDurationBuckets verifies that bucket bounds increase, and that each
+// duration falls into a bucket whose bound is at most one eighth above it.
 func TestDurationBuckets(t *testing.T) {
 	last := -1
 	for us := uint64(0); us < 1<<38; us = us + us/50 + 1 {
@@ -39,7 +40,7 @@ func TestRoutesCountOnlyWhileWatched(t *testing.T) {
 			r.Observe(&x)
 		}
 	}
-	request(200, 1) // nobody looks
+	request(200, 1) // not counted before the first Snapshot
 	if got, _ := r.Snapshot(); got != nil {
 		t.Errorf("%+v", got)
 	}

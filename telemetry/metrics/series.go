@@ -6,77 +6,92 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// shape says which metrics a series has.
+// A seriesKind identifies the group of standard metrics that a series contains.
 type seriesKind uint8
 
 const (
-	kindHTTP         seriesKind = iota // requests_total and the three histograms
-	kindGRPCMessages                   // gRPC messages: only peer labels, since they are counted before there is a response
-	kindTCP                            // the four TCP counters
+	kindHTTP seriesKind = iota // requests_total and the three histograms
+	// kindGRPCMessages has only the peer labels, because messages are counted
+	// before the response is known.
+	kindGRPCMessages
+	kindTCP // the four TCP counters
 	numSeriesKinds
 )
 
-// shapeMetrics are the metrics of a shape: first the counters, then the histograms.
+// metricsByKind lists the metrics of each series kind, with counters before
+// histograms.
 var metricsByKind = [numSeriesKinds][]int{
 	kindHTTP:         {requestsTotal, requestDuration, requestBytes, responseBytes},
 	kindGRPCMessages: {requestMessages, responseMessages},
 	kindTCP:          {tcpOpened, tcpClosed, tcpSent, tcpReceived},
 }
 
-// key finds a series. It is made of what the labels are made of, but by reference where that is possible: peers, services
-// and policies never change, so their addresses stand for their content.
+// A seriesKey is the comparable key under which a series is cached. It holds
+// the inputs from which the labels are computed, by pointer where possible.
+// Peers, services and configurations are immutable, so a pointer identifies
+// their contents.
 type seriesKey struct {
 	config              *statsConfig
 	source, destination *telemetry.Peer
 	service             *telemetry.Service
 	principal           string
-	destinationName     string // the destination's name where it is not the service's: special clusters, Host header
-	exprValues          string // of the policy's expressions
-	flags               telemetry.Flags
-	code                int32
-	grpcStatus          telemetry.GRPCStatus
-	kind                seriesKind
-	isGRPC, mtls        bool
+	// destinationName is set if the destination's name is not the service's
+	// name, but that of a special cluster or the Host header.
+	destinationName string
+	exprValues      string // results of the config's expressions
+	flags           telemetry.Flags
+	code            int32
+	grpcStatus      telemetry.GRPCStatus
+	kind            seriesKind
+	isGRPC, mtls    bool
 }
 
-// identity finds a series by its content: by its labels, per metric of the shape, as they are exported. What the configuration takes away
-// from all metrics does not tell series apart, and a change of the configuration that leaves the labels alone goes on with the same ones.
+// A seriesID identifies a series by the exported labels of each of its metrics.
+// Requests that differ only in labels that the configuration removes from all
+// metrics therefore share a series. A configuration change that does not affect
+// the labels continues the existing series.
 type seriesID struct {
 	kind   seriesKind
-	labels [4]string // dropped: the metric is switched off
+	labels [4]string // droppedLabels for a dropped metric
 }
 
-// dropped stands for the labels of a metric that is switched off. No rendered text is that.
+// droppedLabels is used in place of the rendered labels of a metric that the
+// configuration drops. renderLabels never produces this string.
 const droppedLabels = "dropped"
 
-// series is what one kind of requests or connections counts in: a cell of each metric. It lives until it is idle.
+// A series holds one cell per metric for the requests or connections that have
+// the same labels. It is removed after it has been idle for its timeout.
 type series struct {
 	cells      [4]*metricCell
-	isOverflow bool        // it stands for what found no room
-	deleted    atomic.Bool // it was idle, and is counted no more
+	isOverflow bool        // counts requests beyond MaxSeries
+	deleted    atomic.Bool // expired and removed by a sweep
 
-	lastUsed    atomic.Int64 // Unix seconds
-	openConns   atomic.Int64 // TCP connections that hold the series
-	idleSeconds int64        // seconds after which it expires; guarded by Mesh.mu
+	lastUsed    atomic.Int64 // Unix time in seconds
+	openConns   atomic.Int64 // open TCP connections prevent expiry
+	idleSeconds int64        // idle timeout; guarded by Mesh.mu
 }
 
-// cellID is what Prometheus knows a cell by.
+// A cellID identifies a [metricCell] as Prometheus does, by its metric and
+// labels.
 type cellID struct {
 	metric int
-	labels string // rendered
+	labels string // as returned by renderLabels
 }
 
-// cell is the value of one metric with one set of labels. Several series may share it: of requests that differ in a label that only other
-// metrics have, or in none since the configuration changed. It lives as long as any of them, so that it never falls.
+// A metricCell holds the value of one metric for one set of labels. Several
+// series share a cell if they differ only in labels that this metric does not
+// have, for example after a configuration change. The cell lives as long as any
+// of those series, so its value never decreases.
 type metricCell struct {
-	histogram        // of a counter only the sum
-	id        cellID // labels are dropped: it is not exported
-	refCount  int    // that count in it; guarded by Mesh.mu
+	histogram        // a counter uses only the sum
+	id        cellID // not exported if labels is droppedLabels
+	refCount  int    // series using the cell; guarded by Mesh.mu
 
-	exemplars atomic.Pointer[bucketExemplars] // nil until there is one
+	exemplars atomic.Pointer[bucketExemplars] // nil until the first exemplar
 }
 
-// touch notes the use. It writes only when the second changes, so that cores do not fight over the cache line.
+// touch records that s was used at the Unix time now. It writes only when the
+// second has changed, to avoid cache line contention between CPUs.
 func (s *series) touch(now int64) {
 	if s.lastUsed.Load() < now {
 		s.lastUsed.Store(now)
@@ -87,9 +102,10 @@ func (s *series) isExpired(now, maxIdleSeconds int64) bool {
 	return s.openConns.Load() == 0 && now-s.lastUsed.Load() > min(s.idleSeconds, maxIdleSeconds)
 }
 
-// histogram counts whole numbers into cumulative buckets when it is read.
+// A histogram counts integer observations per bucket. The counts are made
+// cumulative only when they are written.
 type histogram struct {
-	bounds []float64 // ascending, shared
+	bounds []float64 // ascending; shared between histograms
 	counts []atomic.Uint64
 	sum    atomic.Uint64
 }
@@ -103,7 +119,9 @@ func (h *histogram) observe(v uint64) {
 	h.sum.Add(v)
 }
 
-// bucket is the index of the first bound that is not below v. It runs three times a request, and so does without calls.
+// bucketIndex returns the index of the first bound that is at least v. The
+// binary search is written out to avoid function calls, because it runs three
+// times per request.
 func (h *histogram) bucketIndex(v uint64) int {
 	f, low, high := float64(v), 0, len(h.bounds)
 	for low < high {

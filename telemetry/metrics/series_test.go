@@ -18,8 +18,9 @@ func statsConfigWith(metrics ...*stats.MetricConfig) *stats.PluginConfig {
 	}
 }
 
-// A series that several kinds of requests make up does not fall when one of them is seen no more: Prometheus would take that for a restart,
-// and rate() would show all the requests there ever were as those of one moment.
+// TestCountersNeverDecrease verifies that a counter shared by several kinds of
+// requests does not decrease when one kind expires. Prometheus would treat a
+// decrease as a restart, and rate() would show all past requests as one spike.
 func TestCountersNeverDecrease(t *testing.T) {
 	now := testStartTime
 	m := NewMesh(MeshOptions{Now: func() time.Time { return now }, Idle: 10 * time.Minute})
@@ -53,7 +54,8 @@ func TestCountersNeverDecrease(t *testing.T) {
 		}
 	}
 
-	// The same when the configuration changes in what does not concern a metric.
+	// The counter also survives a configuration change that does not affect its
+	// metric.
 	c = mustNewChain(t, m, statsConfigWith(&stats.MetricConfig{
 		Name: "requests_total", TagsToRemove: []string{"response_code"},
 	}, &stats.MetricConfig{Name: "response_bytes", Drop: true}))
@@ -67,7 +69,9 @@ func TestCountersNeverDecrease(t *testing.T) {
 	}
 }
 
-// A client that comes once a day shows in increase(): its series goes on. Only when there are many does it go after ten minutes.
+// TestSeriesOfDailyClientIsKept verifies that the series of a client that sends
+// one request per day persists, so that increase() shows its requests. The
+// series expires after ten minutes only if there are many series.
 func TestSeriesOfDailyClientIsKept(t *testing.T) {
 	now := testStartTime
 	m := NewMesh(MeshOptions{Now: func() time.Time { return now }, MaxSeries: 2})
@@ -96,8 +100,10 @@ func TestSeriesOfDailyClientIsKept(t *testing.T) {
 	}
 }
 
-// What a series was first found by is forgotten, though the series is in use: a service of a configuration that has been replaced holds on
-// to all of it. That is so whether or not anybody scrapes.
+// TestReplacedServicesAreReleased verifies that the key through which a series
+// was first found is released while the series stays in use, with or without
+// scrapes. A retained Service would keep its whole replaced configuration in
+// memory.
 func TestReplacedServicesAreReleased(t *testing.T) {
 	t.Run("scraped", func(t *testing.T) { checkReplacedServiceIsReleased(t, 2*time.Minute, true) })
 	t.Run("not scraped", func(t *testing.T) { checkReplacedServiceIsReleased(t, 11*time.Minute, false) })
@@ -139,7 +145,8 @@ func checkReplacedServiceIsReleased(t *testing.T, every time.Duration, scraped b
 	}
 }
 
-// Labels that are taken away from all metrics make room, as the log and /series advise.
+// TestRemovedLabelsReduceCardinality verifies that removing a label from all
+// metrics reduces the number of label sets, as the log and /series advise.
 func TestRemovedLabelsReduceCardinality(t *testing.T) {
 	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime), MaxSeries: 3})
 	c := mustNewChain(t, m, statsConfigWith(&stats.MetricConfig{TagsToRemove: []string{"source_principal"}}))
@@ -153,7 +160,9 @@ func TestRemovedLabelsReduceCardinality(t *testing.T) {
 	}
 }
 
-// What an override says of a label of Istio's is for the metrics that have it: TCP sessions have no response_code, and do not get one.
+// TestOverrideDoesNotAddStandardLabel verifies that an override of a standard
+// label applies only to the metrics that have the label. TCP metrics must not
+// gain a response_code.
 func TestOverrideDoesNotAddStandardLabel(t *testing.T) {
 	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime)})
 	c := mustNewChain(t, m, statsConfigWith(&stats.MetricConfig{
@@ -172,7 +181,9 @@ func TestOverrideDoesNotAddStandardLabel(t *testing.T) {
 	}
 }
 
-// Configurations that add the same labels in another order have the same series: Prometheus refuses a series that is there twice.
+// TestAddedLabelsAreSorted verifies that configurations that add the same
+// labels in a different order share a series, because Prometheus rejects
+// duplicate series.
 func TestAddedLabelsAreSorted(t *testing.T) {
 	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime)})
 	x, y := &stats.MetricConfig{Dimensions: map[string]string{"x": "'1'"}},

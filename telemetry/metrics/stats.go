@@ -12,68 +12,76 @@ import (
 	"sync/atomic"
 )
 
-// Stats are counters and gauges with Envoy's names. Their names are templates: what stands in braces is a tag.
+// Stats holds counters and gauges that have Envoy's names. A name is given as a
+// template, in which each part in braces is a tag. For example,
 //
 //	s.Gauge("cluster.{cluster_name}.upstream_cx_active", "xds-grpc")
 //
-// shows as "cluster.xds-grpc.upstream_cx_active: 1" in text and as envoy_cluster_upstream_cx_active{cluster_name="xds-grpc"}
-// in Prometheus. Envoy finds tags in finished names by regular expressions, and gets them wrong when a name has dots; here
-// the place of a tag is known.
+// appears as "cluster.xds-grpc.upstream_cx_active: 1" in the text output, and
+// as envoy_cluster_upstream_cx_active{cluster_name="xds-grpc"} in Prometheus.
+// Envoy extracts tags from complete names with regular expressions, which fails
+// for values that contain dots. A template avoids that by marking the position
+// of each tag.
 //
-// All methods may be called from any goroutine. Asking again for the same name and values gives the same stat. A template
-// with the wrong number of values, or asked for as two kinds, is a programming error and panics.
+// All methods are safe for concurrent use. Calls with the same template and
+// values return the same stat. A method panics if the number of values does not
+// match the template, or if the stat already exists with a different type.
 type Stats struct {
 	mu      sync.RWMutex
 	byKey   map[string]*stat
 	sources []Source
 }
 
-// A Source says what statistics there are when they are shown, for those that come and go with the configuration.
+// A Source provides stats that are computed each time the stats are read, such
+// as those that appear and disappear with the configuration. It calls add once
+// per stat. monotonic is true for a counter and false for a gauge.
 type Source func(add func(value uint64, monotonic bool, template string, values ...string))
 
-// Source adds a source. It may be called from any goroutine, and several at once.
+// Source registers f as a source of stats. f may be called from any goroutine,
+// including concurrently.
 func (s *Stats) Source(f Source) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.sources = append(s.sources, f)
 }
 
-// NewStats returns an empty registry.
+// NewStats returns an empty set of stats.
 func NewStats() *Stats { return &Stats{byKey: map[string]*stat{}} }
 
-// Counter only goes up.
+// A Counter is a value that only increases. It is safe for concurrent use.
 type Counter struct{ v atomic.Uint64 }
 
-// Add adds n.
+// Add increases the counter by n.
 func (c *Counter) Add(n uint64) { c.v.Add(n) }
 
-// Inc adds one.
+// Inc increases the counter by one.
 func (c *Counter) Inc() { c.v.Add(1) }
 
-// Value is the count.
+// Value returns the current count.
 func (c *Counter) Value() uint64 { return c.v.Load() }
 
-// Gauge goes up and down, never below zero in what is shown.
+// A Gauge is a value that can increase and decrease. A negative value is
+// reported as zero. It is safe for concurrent use.
 type Gauge struct{ v atomic.Int64 }
 
-// Set sets the value.
+// Set sets the gauge to n.
 func (g *Gauge) Set(n uint64) { g.v.Store(int64(n)) }
 
-// Add adds n, which may be negative.
+// Add adds n, which may be negative, to the gauge.
 func (g *Gauge) Add(n int64) { g.v.Add(n) }
 
-// Value is the value as it is shown.
+// Value returns the gauge's current value, or zero if it is negative.
 func (g *Gauge) Value() uint64 { return uint64(max(g.v.Load(), 0)) }
 
 type stat struct {
-	name       string // as text: cluster.xds-grpc.upstream_cx_active
-	promFamily string // as Prometheus family: envoy_cluster_upstream_cx_active
-	labels     string // rendered
+	name       string // cluster.xds-grpc.upstream_cx_active
+	promFamily string // envoy_cluster_upstream_cx_active
+	labels     string // tags, as rendered by renderLabels
 	tags       []labelPair
 	counter    *Counter
 	gauge      *Gauge
 	valueFunc  atomic.Pointer[func() uint64]
-	monotonic  bool // a function whose value only goes up
+	monotonic  bool // valueFunc is a counter, not a gauge
 }
 
 func (s *stat) value() uint64 {
@@ -86,7 +94,8 @@ func (s *stat) value() uint64 {
 	return (*s.valueFunc.Load())()
 }
 
-// Counter returns the counter of that name, made at the first call.
+// Counter returns the counter with the given name template and tag values, and
+// creates it on the first call.
 func (s *Stats) Counter(template string, values ...string) *Counter {
 	c := s.getOrCreate(template, values, func(st *stat) { st.counter = &Counter{} }).counter
 	if c == nil {
@@ -95,7 +104,8 @@ func (s *Stats) Counter(template string, values ...string) *Counter {
 	return c
 }
 
-// Gauge returns the gauge of that name, made at the first call.
+// Gauge returns the gauge with the given name template and tag values, and
+// creates it on the first call.
 func (s *Stats) Gauge(template string, values ...string) *Gauge {
 	g := s.getOrCreate(template, values, func(st *stat) { st.gauge = &Gauge{} }).gauge
 	if g == nil {
@@ -104,13 +114,15 @@ func (s *Stats) Gauge(template string, values ...string) *Gauge {
 	return g
 }
 
-// GaugeFunc is a gauge whose value is asked for when it is shown. f must be safe to call from any goroutine. A second
-// function for the same name replaces the first.
+// GaugeFunc registers a gauge whose value is obtained by calling f each time
+// the stats are read. f must be safe for concurrent use. Registering the same
+// name again replaces the function.
 func (s *Stats) GaugeFunc(f func() uint64, template string, values ...string) {
 	s.registerFunc(f, false, template, values)
 }
 
-// CounterFunc is like [Stats.GaugeFunc], for a value that only goes up.
+// CounterFunc is like [Stats.GaugeFunc] but registers a counter. The value that
+// f returns must never decrease.
 func (s *Stats) CounterFunc(f func() uint64, template string, values ...string) {
 	s.registerFunc(f, true, template, values)
 }
@@ -122,8 +134,9 @@ func (s *Stats) registerFunc(f func() uint64, monotonic bool, template string, v
 	}
 }
 
-// Remove forgets all stats that have the tag with that value: those of a cluster that is gone. Who still holds one may go
-// on using it; it is just no longer shown.
+// Remove removes all stats in which the given tag has the given value, such as
+// those of a deleted cluster. A caller that still holds a removed Counter or
+// Gauge may keep using it, but its value is no longer exported.
 func (s *Stats) Remove(tag, value string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -152,7 +165,9 @@ func (s *Stats) getOrCreate(template string, values []string, fill func(*stat)) 
 	return st
 }
 
-// newStat expands a template.
+// newStat returns a stat whose name, Prometheus family and tags are derived
+// from template and values. It panics if the number of values does not match
+// the template.
 func newStat(template string, values []string) *stat {
 	st := &stat{}
 	var name, family strings.Builder
@@ -170,9 +185,12 @@ func newStat(template string, values []string) *stat {
 				template, len(values)))
 		}
 		st.tags = append(st.tags, labelPair{tag, values[n]})
-		name.WriteString(strings.ReplaceAll(values[n], ":", "_")) // as Envoy: a colon ends the name in text
+		// As in Envoy, replace colons, because a colon ends the name in the
+		// text output.
+		name.WriteString(strings.ReplaceAll(values[n], ":", "_"))
 		n++
-		rest = strings.TrimPrefix(tail, ".") // in Prometheus the tag's segment is gone
+		// The Prometheus family name omits the tag's segment.
+		rest = strings.TrimPrefix(tail, ".")
 		if rest != tail {
 			name.WriteByte('.')
 		}
@@ -186,7 +204,9 @@ func newStat(template string, values []string) *stat {
 	return st
 }
 
-// familyName is the name of a statistic for Prometheus. Those of plugins have no prefix, as in Envoy.
+// promFamilyName returns the Prometheus family name for the Envoy stat name s.
+// It adds the prefix envoy_, except for stats defined by Wasm plugins, as in
+// Envoy.
 func promFamilyName(s string) string {
 	if own, ok := strings.CutPrefix(s, "wasmcustom."); ok {
 		return sanitizePromName(own)
@@ -194,7 +214,8 @@ func promFamilyName(s string) string {
 	return "envoy_" + strings.TrimSuffix(sanitizePromName(s), "_")
 }
 
-// promName makes a name that Prometheus allows.
+// sanitizePromName replaces each character that Prometheus does not allow in a
+// name with an underscore.
 func sanitizePromName(s string) string {
 	return strings.Map(func(r rune) rune {
 		if r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == '_' {
@@ -204,7 +225,8 @@ func sanitizePromName(s string) string {
 	}, s)
 }
 
-// sorted are the stats that keep accepts (nil: all), by name.
+// sortedStats returns the stats, including those from sources, for whose name
+// keep returns true, sorted by name. If keep is nil, it returns all stats.
 func (s *Stats) sortedStats(keep func(name string) bool) []*stat {
 	s.mu.RLock()
 	all := make([]*stat, 0, len(s.byKey))
@@ -230,7 +252,8 @@ func (s *Stats) sortedStats(keep func(name string) bool) []*stat {
 	return all
 }
 
-// Names calls f with the text name of each statistic that was registered, those of sources not among them.
+// Names calls f with the Envoy name of each registered stat. Stats provided by
+// a [Source] are not included.
 func (s *Stats) Names(f func(name string)) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -239,7 +262,8 @@ func (s *Stats) Names(f func(name string)) {
 	}
 }
 
-// Lookup is the value of the stat with that text name, for readiness: "server.state".
+// Lookup returns the value of the stat with the given Envoy name, such as
+// "server.state" for the readiness probe. ok is false if there is no such stat.
 func (s *Stats) Lookup(name string) (value uint64, ok bool) {
 	for _, st := range s.sortedStats(func(n string) bool { return n == name }) {
 		return st.value(), true
@@ -247,7 +271,9 @@ func (s *Stats) Lookup(name string) (value uint64, ok bool) {
 	return 0, false
 }
 
-// WriteText writes "name: value" lines, sorted by name: what GET /stats answers. keep selects names; nil keeps all.
+// WriteText writes one "name: value" line per stat to w, sorted by name, which
+// is the response to GET /stats. If keep is non-nil, only the stats for whose
+// name it returns true are written.
 func (s *Stats) WriteText(w io.Writer, keep func(name string) bool) error {
 	b := bufio.NewWriter(w)
 	e := promWriter{w: b}
@@ -258,7 +284,9 @@ func (s *Stats) WriteText(w io.Writer, keep func(name string) bool) error {
 	return b.Flush()
 }
 
-// WriteJSON writes {"stats":[{"name":…,"value":…}]}: what GET /stats?format=json answers.
+// WriteJSON is like [Stats.WriteText] but writes
+// {"stats":[{"name":…,"value":…}]}, which is the response to GET
+// /stats?format=json.
 func (s *Stats) WriteJSON(w io.Writer, keep func(name string) bool) error {
 	type statJSON struct {
 		Name  string `json:"name"`
@@ -273,7 +301,8 @@ func (s *Stats) WriteJSON(w io.Writer, keep func(name string) bool) error {
 	return json.NewEncoder(w).Encode(out)
 }
 
-// WritePrometheus writes the text format, one family per "# TYPE" line.
+// WritePrometheus writes all stats to w in the Prometheus text format, with one
+// "# TYPE" line per family.
 func (s *Stats) WritePrometheus(w io.Writer) error {
 	all := s.sortedStats(nil)
 	slices.SortStableFunc(all, func(a, b *stat) int {

@@ -6,8 +6,10 @@ import (
 	"strings"
 )
 
-// istioTags are those of Istio's bootstrap (stats_config.stats_tags) that concern the stats of filters. The first group of an
-// expression is taken out of the name, the second is the tag's value. Istio turns Envoy's own tags off (use_all_default_tags).
+// istioTagExtractors holds the stats_config.stats_tags of Istio's bootstrap
+// that apply to filter stats. The first group of each regular expression is
+// removed from the stat name, and the second is the tag's value. Istio disables
+// Envoy's default tags (use_all_default_tags).
 var istioTagExtractors = []struct {
 	tag string
 	re  *regexp.Regexp
@@ -22,8 +24,11 @@ var istioTagExtractors = []struct {
 	{"authz_dry_run_result", regexp.MustCompile(`(\.shadow_(allowed|denied))`)},
 }
 
-// EnvoyCounter returns the counter with that finished name of Envoy's, made at the first call. Its tags are found as Envoy finds them
-// under Istio's bootstrap: by expressions, which is how tcp.rbac.allowed becomes envoy_tcp{authz_enforce_result="allowed",tcp_prefix="rbac"}.
+// EnvoyCounter returns the counter with the given complete Envoy stat name, and
+// creates it on the first call. Its Prometheus labels are extracted with
+// regular expressions, as Envoy does under Istio's bootstrap. For example,
+// tcp.rbac.allowed becomes
+// envoy_tcp{authz_enforce_result="allowed",tcp_prefix="rbac"}.
 func (s *Stats) EnvoyCounter(name string) *Counter {
 	k := "\x00" + name
 	s.mu.Lock()
@@ -40,7 +45,9 @@ func (s *Stats) EnvoyCounter(name string) *Counter {
 	return st.counter
 }
 
-// tagsOf takes the tags out of a name. Expressions see the whole name, and what any of them takes out is gone.
+// extractTags splits an Envoy stat name into a Prometheus family name and tags.
+// Each extractor is matched against the original name, and every part that any
+// extractor removes is omitted from the family name.
 func extractTags(name string) (family string, tags []labelPair) {
 	removed := make([]bool, len(name))
 	for _, t := range istioTagExtractors {

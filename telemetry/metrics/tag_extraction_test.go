@@ -5,7 +5,9 @@ import (
 	"testing"
 )
 
-// What a real Envoy 1.40 with the stats_config of Istio's bootstrap wrote for the filters of a waypoint.
+// TestTagExtractionMatchesEnvoy compares the output with that of a real Envoy
+// 1.40, which ran a waypoint's filters with the stats_config of Istio's
+// bootstrap.
 func TestTagExtractionMatchesEnvoy(t *testing.T) {
 	s := NewStats()
 	for _, name := range []string{

@@ -1,6 +1,10 @@
-// Package otlp hands log records and spans to an OpenTelemetry collector, over gRPC or HTTP, and says what became of them by the rules of
-// OTLP's specification (sections "OTLP/gRPC Response" and "OTLP/HTTP Response"): taken, to be sent again (a [delivery.Later]), taken but for
-// some (a [delivery.Rejected]), or refused.
+// Package otlp sends log records and spans to an OpenTelemetry collector over
+// gRPC or HTTP. It classifies each result according to the sections "OTLP/gRPC
+// Response" and "OTLP/HTTP Response" of the OTLP specification:
+//   - nil: the batch was accepted.
+//   - [delivery.Later]: the batch should be retried.
+//   - [delivery.Rejected]: the batch was accepted in part, or with a warning.
+//   - Any other error: the batch was rejected permanently.
 package otlp
 
 import (
@@ -23,22 +27,27 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/httpservice"
 )
 
-// Way leads to a collector: a [Collector], [GRPC] or [HTTP].
+// A Way is a transport for OTLP export requests. It is implemented by
+// [Collector], [GRPC] and [HTTP].
 type Way interface {
-	// export makes one attempt. method is gRPC's full name.
+	// export sends request once and decodes the reply into response. method is
+	// the full gRPC method name.
 	export(ctx context.Context, method string, request, response proto.Message) error
 }
 
-// Collector is one that a configuration names.
+// A Collector is an OTLP collector that is specified by an Envoy GrpcService or
+// HttpService. Create one with [New].
 type Collector struct {
-	Timeout time.Duration // of one request
-	// Close ends the connection; the next request makes another one.
+	Timeout time.Duration // time limit for one request
+	// Close closes the connection to the collector. The next request opens a
+	// new one.
 	Close func()
 
 	getTransport func() (Way, error)
 }
 
-// New finds the way to a collector by whichever service is there. The error names the field.
+// New returns a Collector that uses h if it is non-nil, and g otherwise. An
+// error names the invalid field.
 func New(g *corev3.GrpcService, h *corev3.HttpService, o httpservice.Options) (*Collector, error) {
 	if h != nil {
 		client, err := httpservice.New(h, o)
@@ -72,7 +81,8 @@ func (c *Collector) export(ctx context.Context, method string, request, response
 	return transport.export(ctx, method, request, response)
 }
 
-// Logs sends log records once.
+// Logs makes one attempt to export the log records in request. See the package
+// documentation for the meaning of the error.
 func Logs(ctx context.Context, transport Way, request *logspb.ExportLogsServiceRequest) error {
 	response := &logspb.ExportLogsServiceResponse{}
 	if err := transport.export(ctx, logspb.LogsService_Export_FullMethodName, request, response); err != nil {
@@ -82,7 +92,8 @@ func Logs(ctx context.Context, transport Way, request *logspb.ExportLogsServiceR
 		response.GetPartialSuccess().GetErrorMessage())
 }
 
-// Traces sends spans once.
+// Traces makes one attempt to export the spans in request. See the package
+// documentation for the meaning of the error.
 func Traces(ctx context.Context, transport Way, request *tracepb.ExportTraceServiceRequest) error {
 	response := &tracepb.ExportTraceServiceResponse{}
 	if err := transport.export(ctx, tracepb.TraceService_Export_FullMethodName, request, response); err != nil {
@@ -99,7 +110,7 @@ func partialSuccessError(items int64, message string) error {
 	return &delivery.Rejected{Items: int(max(items, 0)), Why: message}
 }
 
-// GRPC is OTLP over gRPC.
+// GRPC is the transport for OTLP over gRPC.
 type GRPC struct {
 	Conn    *httpservice.GRPC
 	Headers metadata.MD
@@ -117,8 +128,10 @@ func (g GRPC) export(ctx context.Context, method string, request, response proto
 	return err
 }
 
-// retryable tells whether the specification has a client send the same again, and after how long. A collector that has no room says with
-// RetryInfo that it will have some; without, it never will.
+// retryDelay reports whether the OTLP specification permits a retry after the
+// gRPC error err, and returns the delay that the collector requested, if any.
+// RESOURCE_EXHAUSTED is retryable only if it carries RetryInfo, which signals
+// that the collector can recover.
 func retryDelay(err error) (after time.Duration, retry bool) {
 	s := status.Convert(err)
 	hasRetryInfo := false
@@ -136,7 +149,7 @@ func retryDelay(err error) (after time.Duration, retry bool) {
 	return 0, false
 }
 
-// HTTP is OTLP over HTTP, in protobuf's binary form.
+// HTTP is the transport for OTLP over HTTP, with binary protobuf encoding.
 type HTTP struct{ Client *httpservice.Client }
 
 func (h HTTP) export(ctx context.Context, _ string, request, response proto.Message) error {
@@ -149,7 +162,9 @@ func (h HTTP) export(ctx context.Context, _ string, request, response proto.Mess
 		return err
 	}
 	if proto.Unmarshal(responseBody, response) != nil {
-		proto.Reset(response) // the status says that all was taken; some answer "ok", or a page
+		// The status means that the batch was accepted. Some collectors respond
+		// with "ok" or an HTML page instead of protobuf.
+		proto.Reset(response)
 	}
 	return nil
 }

@@ -25,17 +25,17 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/httpservice"
 )
 
-// collector answers each export with what a test says.
+// A fakeCollector responds to every export as its fields specify.
 type fakeCollector struct {
 	logspb.UnimplementedLogsServiceServer
 	tracepb.UnimplementedTraceServiceServer
-	grpcErr       error // over gRPC
-	rejectedCount int64 // it rejects
+	grpcErr       error // returned by the gRPC services
+	rejectedCount int64 // items reported as rejected
 	errorMessage  string
 
-	httpStatus int // over HTTP
+	httpStatus int
 	retryAfter string
-	rawBody    []byte // instead of a proper answer
+	rawBody    []byte // if set, replaces the protobuf response
 }
 
 func (c *fakeCollector) logsResponse() *logspb.ExportLogsServiceResponse {
@@ -59,7 +59,7 @@ func (c *fakeCollector) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Path == "/v1/traces" {
 		response = c.traceResponse()
 	}
-	body, _ := proto.Marshal(response) // its text is UTF-8
+	body, _ := proto.Marshal(response) // cannot fail: all strings are UTF-8
 	if c.rawBody != nil {
 		body = c.rawBody
 	}
@@ -67,10 +67,11 @@ func (c *fakeCollector) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Retry-After", c.retryAfter)
 	}
 	w.WriteHeader(c.httpStatus)
-	_, _ = w.Write(body) // the client may have gone
+	_, _ = w.Write(body) // the client may have disconnected
 }
 
-// logsOf and tracesOf are gRPC's two services, whose methods have one name.
+// logsService and traceService implement the two OTLP gRPC services. They are
+// separate types because both methods are named Export.
 type (
 	logsService  struct{ *fakeCollector }
 	traceService struct{ *fakeCollector }
@@ -97,7 +98,7 @@ func newGRPCTransport(t *testing.T, c *fakeCollector) Way {
 	s := grpc.NewServer()
 	logspb.RegisterLogsServiceServer(s, logsService{c})
 	tracepb.RegisterTraceServiceServer(s, traceService{c})
-	go func() { _ = s.Serve(l) }() // ends with Stop
+	go func() { _ = s.Serve(l) }() // returns on Stop
 	t.Cleanup(s.Stop)
 	conn, err := httpservice.NewGRPC("collector", dialerTo(l.Addr().String()))
 	if err != nil {
@@ -124,7 +125,8 @@ func dialerTo(addr string) httpservice.Dialer {
 	return func(ctx context.Context) (net.Conn, error) { return (&net.Dialer{}).DialContext(ctx, "tcp", addr) }
 }
 
-// fate is what becomes of a batch, in words.
+// describeOutcome returns a short description of the delivery outcome that err
+// represents.
 func describeOutcome(err error) string {
 	var later *delivery.Later
 	var rejected *delivery.Rejected
@@ -139,7 +141,8 @@ func describeOutcome(err error) string {
 	return "refused"
 }
 
-// The codes after which a client sends again are those of the specification's table.
+// TestRetryableGRPCCodes verifies that the retryable gRPC codes are those in
+// the table of the OTLP specification.
 func TestRetryableGRPCCodes(t *testing.T) {
 	c := &fakeCollector{}
 	transport := newGRPCTransport(t, c)
@@ -159,7 +162,7 @@ func TestRetryableGRPCCodes(t *testing.T) {
 				if s, err = s.WithDetails(&errdetails.RetryInfo{RetryDelay: durationpb.New(delay)}); err != nil {
 					t.Fatal(err)
 				}
-				if code == codes.ResourceExhausted { // it will have room
+				if code == codes.ResourceExhausted { // retryable only with RetryInfo
 					want = "again"
 				}
 			}
@@ -207,7 +210,9 @@ func TestRetryableHTTPStatuses(t *testing.T) {
 	}
 }
 
-// partial_success is read over both protocols, for logs and spans. An answer that is none says nothing against the status.
+// TestPartialSuccessIsReported verifies that partial_success is read over both
+// protocols, for logs and spans. A body that is not a valid OTLP response must
+// not override a successful status.
 func TestPartialSuccessIsReported(t *testing.T) {
 	for want, c := range map[string]*fakeCollector{
 		"taken": {}, "3 rejected: too old": {rejectedCount: 3, errorMessage: "too old"},

@@ -8,20 +8,22 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// Filter says which requests somebody wants to see. A field that is empty lets all through.
+// A Filter selects the requests that a watcher receives. A request must match
+// all fields, and an empty field matches every request.
 type Filter struct {
 	// Service is a substring of the host name of the called Service or of its
 	// backend. Client is a substring of the client's identity or address.
 	Service, Client string
 	// Path is a prefix of the original or the rewritten path.
 	Path string
-	// Status is a status such as 503, a class such as 5xx, "denied" for what policy refused, or "failed" for all that was no success.
+	// Status is a status code such as "503", a class such as "5xx", "denied"
+	// for requests denied by policy, or "failed" for all unsuccessful requests.
 	Status string
-	// Cause is the name of a cause of failure, such as no_endpoints.
+	// Cause is the name of a failure cause, such as "no_endpoints".
 	Cause string
 }
 
-// Check returns an error that names a Status that does not exist.
+// Check returns an error if f.Status is not one of the supported forms.
 func (f Filter) Check() error {
 	if f.Status == "" || f.Status == statusDenied || f.Status == statusFailed {
 		return nil
@@ -39,7 +41,7 @@ const (
 	statusFailed = "failed"
 )
 
-// Match tells whether the request is one of those.
+// Match reports whether the request or TCP session r passes the filter.
 func (f Filter) Match(r *telemetry.Record) bool {
 	return (containsFold(r.CalledService(), f.Service) || containsFold(r.BackendService(), f.Service)) &&
 		(strings.HasPrefix(r.Path, f.Path) || strings.HasPrefix(r.OriginalPath(), f.Path)) &&

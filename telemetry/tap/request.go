@@ -6,44 +6,49 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// Request is a request, or a TCP session, that is over. Its JSON names are an interface. Texts are cut at 512 bytes.
+// A Request summarizes a completed HTTP request or TCP session. Its JSON keys
+// are a stable interface. Strings are truncated to 512 bytes.
 type Request struct {
-	At time.Time `json:"at"` // of its first byte
-	// Method, Path, Host and Protocol are empty of a TCP session.
+	At time.Time `json:"at"` // when the first byte arrived
+	// Method, Path, Host and Protocol are empty for a TCP session.
 	Method   string `json:"method,omitempty"`
 	Path     string `json:"path,omitempty"`
 	Host     string `json:"host,omitempty"`
 	Protocol string `json:"protocol,omitempty"`
-	// Client is its identity, or its address if it has none.
+	// Client is the client's identity, or its IP address if it has no identity.
 	Client string `json:"client"`
 	// Service and Port are those that the client called.
 	Service string `json:"service"`
 	Port    uint16 `json:"port"`
 	Route   string `json:"route,omitempty"`
-	// Backend is the Service that the route sent the request to, and RewrittenPath
-	// is the path that it sent. Each is empty if the route did not change it.
+	// Backend is the Service that the route sent the request to, and
+	// RewrittenPath is the path that it sent. Each is empty if the route did
+	// not change it.
 	Backend       string `json:"backend,omitempty"`
 	RewrittenPath string `json:"rewritten_path,omitempty"`
-	// RespondedBy is "application" or "waypoint". It is empty if there was no HTTP
-	// response.
+	// RespondedBy is "application" or "waypoint". It is empty if there was no
+	// HTTP response.
 	RespondedBy string `json:"responded_by,omitempty"`
-	// Endpoint is the last one that was tried.
+	// Endpoint is the upstream endpoint of the last attempt.
 	Endpoint string `json:"endpoint,omitempty"`
-	// Status is 0 where none was sent; GRPCStatus is absent where there is none.
+	// Status is the HTTP status, or 0 if no response was sent. GRPCStatus is
+	// nil if there is no gRPC status.
 	Status     int     `json:"status"`
 	GRPCStatus *int    `json:"grpc_status,omitempty"`
 	Flags      string  `json:"flags,omitempty"`
 	Millis     float64 `json:"ms"`
-	Received   uint64  `json:"received"` // bytes of the body from the client
-	Sent       uint64  `json:"sent"`     // and to it
-	// Verdict is what policy said: allowed, denied, or nothing where there is none. Policy is the one that decided.
+	Received   uint64  `json:"received"` // body bytes received from the client
+	Sent       uint64  `json:"sent"`     // body bytes sent to the client
+	// Verdict is the authorization decision, "allowed" or "denied". It is empty
+	// if no policy was evaluated. Policy names the policy that made the
+	// decision.
 	Verdict string `json:"verdict,omitempty"`
 	Policy  string `json:"policy,omitempty"`
-	// Cause is the name of the cause, if it failed.
+	// Cause is the name of the failure cause, if the request failed.
 	Cause string `json:"cause,omitempty"`
-	// Reason is why it was denied, or why it failed.
+	// Reason explains why the request was denied or why it failed.
 	Reason string `json:"reason,omitempty"`
-	// LookAt says where the cause of a failure is to be found.
+	// LookAt is a troubleshooting hint for a failed request.
 	LookAt string `json:"look_at,omitempty"`
 	ID     string `json:"id,omitempty"`
 	Trace  string `json:"trace,omitempty"`

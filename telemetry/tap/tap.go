@@ -1,7 +1,10 @@
-// Package tap shows requests as they end, to whoever looks: a page in the browser, or `waypoint tap`.
+// Package tap streams completed requests to live watchers, such as the admin UI
+// and "waypoint tap".
 //
-// Nobody is waited for. A watcher that is slow, or that has asked for more than a person can read, misses requests, and is told how many. While nobody
-// watches, a request costs one load of a pointer.
+// A watcher never blocks a request. A watcher that is slow, or whose filter
+// matches more requests than a person can read, misses requests and can find
+// out how many it missed. If there are no watchers, a request costs one atomic
+// pointer load.
 package tap
 
 import (
@@ -16,28 +19,36 @@ import (
 )
 
 const (
-	// MaxWatchers is how many may look at the same time: some people, each with a few windows.
+	// MaxWatchers is the maximum number of concurrent watchers. It allows for a
+	// few people with a few windows each.
 	MaxWatchers = 8
-	// PerSecond is how many requests a watcher gets in a second. Nobody reads more, and a busy proxy would be busy with this.
+	// PerSecond is the maximum number of requests that one watcher receives per
+	// second. A person cannot read more, and a higher rate would add load to a
+	// busy proxy.
 	PerSecond = 100
-	// queue is how many wait for a watcher that is slow for a moment.
+	// watcherQueueSize is the number of requests that are buffered for a
+	// watcher that is briefly slow.
 	watcherQueueSize = 256
-	// longest is how many bytes are kept of a text that clients choose.
+	// maxStringBytes is the length in bytes to which client-controlled strings
+	// are truncated.
 	maxStringBytes = 512
 )
 
-// ErrTooMany is returned when MaxWatchers look already.
+// ErrTooMany is returned by [Tap.Watch] if [MaxWatchers] watchers are already
+// open.
 var ErrTooMany = errors.New("too many tap sessions are open: close an admin UI tab or stop a waypoint tap command")
 
-// Tap hands finished requests on to watchers. The zero value is ready; all methods may be called from any goroutine, and those of a nil *Tap do nothing.
+// A Tap distributes completed requests to watchers. The zero value is ready to
+// use, and all methods are safe for concurrent use. [Tap.On] and [Tap.Observe]
+// may be called on a nil *Tap.
 type Tap struct {
 	watchers atomic.Pointer[[]*Watcher]
-	mu       sync.Mutex // who changes watchers
+	mu       sync.Mutex // serializes updates of watchers
 }
 
-// Watcher is somebody who looks.
+// A Watcher is one subscription to a [Tap], created by [Tap.Watch].
 type Watcher struct {
-	// Requests are those that Filter lets through.
+	// Requests delivers the requests that match the watcher's [Filter].
 	Requests <-chan *Request
 
 	tap    *Tap
@@ -50,7 +61,9 @@ type Watcher struct {
 	windowCount int
 }
 
-// Watch begins to look. The caller closes the watcher.
+// Watch subscribes to the requests that match f. The caller must close the
+// returned watcher. Watch returns [ErrTooMany] if the limit on watchers is
+// reached.
 func (t *Tap) Watch(f Filter) (*Watcher, error) {
 	w := &Watcher{tap: t, filter: f, ch: make(chan *Request, watcherQueueSize)}
 	w.Requests = w.ch
@@ -68,7 +81,7 @@ func (t *Tap) Watch(f Filter) (*Watcher, error) {
 	return w, nil
 }
 
-// Close ends the looking. It may be called more than once.
+// Close unsubscribes the watcher. It may be called more than once.
 func (w *Watcher) Close() {
 	t := w.tap
 	t.mu.Lock()
@@ -85,13 +98,15 @@ func (w *Watcher) Close() {
 	t.watchers.Store(&all)
 }
 
-// Missed is how many requests were left out since the last call, because they were too many.
+// Missed returns the number of matching requests that were dropped since the
+// previous call, because they exceeded [PerSecond] or the watcher was too slow.
 func (w *Watcher) Missed() uint64 { return w.missed.Swap(0) }
 
-// On tells whether anybody looks.
+// On reports whether t has any watchers.
 func (t *Tap) On() bool { return t != nil && t.watchers.Load() != nil }
 
-// Observe shows a request, or a TCP session, that is over. Nothing of r is kept.
+// Observe sends a summary of the completed request or TCP session r to each
+// watcher whose filter matches it. It does not block or retain r.
 func (t *Tap) Observe(r *telemetry.Record) {
 	if t == nil {
 		return
@@ -120,7 +135,8 @@ func (t *Tap) Observe(r *telemetry.Record) {
 	}
 }
 
-// take tells whether this second has room for one more.
+// allowRequest counts one request against the watcher's rate limit and reports
+// whether the request is within the limit for the current second.
 func (w *Watcher) allowRequest(now time.Time) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -131,5 +147,6 @@ func (w *Watcher) allowRequest(now time.Time) bool {
 	return w.windowCount <= PerSecond
 }
 
-// text is a copy of s, which may be part of the memory of a request.
+// truncatedCopy returns a copy of at most maxStringBytes of s. It copies
+// because s may point into a request's buffers.
 func truncatedCopy(s string) string { return strings.Clone(s[:min(len(s), maxStringBytes)]) }

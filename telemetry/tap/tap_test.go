@@ -32,7 +32,8 @@ func markDenied(r *telemetry.Record) {
 	}
 }
 
-// Somebody who looks sees what is asked for, and nothing else.
+// TestFilterMatch verifies that each filter field selects exactly the intended
+// requests, and that Check rejects an invalid status.
 func TestFilterMatch(t *testing.T) {
 	for name, tc := range map[string]struct {
 		filter tap.Filter
@@ -94,10 +95,12 @@ func TestDenialIsShownWithReason(t *testing.T) {
 	if all.On() {
 		t.Error("somebody still looks")
 	}
-	all.Observe(newRecord(nil)) // for nobody
+	all.Observe(newRecord(nil)) // there are no watchers left
 }
 
-// A watcher is never waited for, and learns what it has missed. Text of clients is cut.
+// TestWatcherLimits verifies that a watcher never blocks Observe, that missed
+// requests are counted, that client strings are truncated, and that the number
+// of watchers is limited.
 func TestWatcherLimits(t *testing.T) {
 	var all tap.Tap
 	w, err := all.Watch(tap.Filter{})

@@ -1,19 +1,25 @@
-// Package tracing makes one span of kind SERVER for each request, and sends it to Zipkin or to an OTLP collector.
+// Package tracing creates one SERVER span per request and exports it to Zipkin
+// or an OTLP collector.
 //
-//	provider := tracing.NewProvider(tracing.Options{…})           // one per process: exporters are shared
-//	tracer, unhonoured, err := provider.Tracer(hcm.GetTracing())  // one per HTTP connection manager
+//	provider := tracing.NewProvider(tracing.Options{…}) // one per process; shares exporters
+//	tracer, unsupported, err := provider.Tracer(hcm.GetTracing(), idConfig) // one per HTTP connection manager
 //
-//	id, reason := tracer.Decide(headers, requestID)               // per request: sampling, written into the request id
-//	span := tracer.Start(headers, reason)                         // reads the caller's trace context
-//	span.Inject(upstreamHeaders)                                  // becomes the parent of what the backend does
-//	span.Finish(&record, operation)                               // exported if sampled
+//	id, reason := tracer.Decide(headers, requestID) // samples, and records the decision in the ID
+//	span := tracer.Start(headers, reason)           // reads the caller's trace context
+//	span.Inject(upstreamHeaders)                    // makes the span the backend's parent
+//	span.Finish(&record, operation)                 // exports the span if it is sampled
 //
-// Sampling follows Envoy: the 15th character of x-request-id tells 4 = not traced, 9 = sampled, a = forced by the service,
-// b = forced by the client; a caller's trace context decides for the trace it belongs to.
+// Sampling works as in Envoy. The 15th character of x-request-id holds the
+// decision: 4 means not traced, 9 sampled, a forced by the service, and b
+// forced by the client. A sampling decision in the caller's trace context takes
+// precedence.
 //
-// A tracing block without a provider (what istiod sends by default) decides, and marks the request id, but makes no span and
-// adds no header, as in Envoy without a tracer.
+// By default, istiod sends a tracing configuration without a provider. The
+// tracer then makes the sampling decision and marks the request ID, but creates
+// no span and adds no headers, like Envoy without a tracer.
 //
-// Exporting never blocks a request: spans go to a bounded queue. A collector that restarts gets what came meanwhile. What does not fit, and what a
-// collector refuses or does not take within five minutes, is counted (Provider.Counts).
+// Exporting never blocks a request, because spans are placed in a bounded
+// queue. A collector that restarts receives the spans that were queued in the
+// meantime. [Provider.Counts] counts the spans that do not fit in the queue,
+// and those that a collector rejects or does not accept within five minutes.
 package tracing

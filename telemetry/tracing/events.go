@@ -6,14 +6,16 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// event is the end of one part of the request's time, or a moment of it, which took no time.
+// A spanEvent marks the end of one phase of a request, or a point in time that
+// has no duration.
 type spanEvent struct {
 	name      string
 	timestamp time.Time
-	duration  time.Duration // negative: a moment
+	duration  time.Duration // negative for a point in time
 }
 
-// moments are what a verbose span has of Envoy's.
+// verboseEvents lists the timing events that Envoy adds to a span if tracing is
+// configured as verbose.
 var verboseEvents = [...]struct {
 	name string
 	get  func(*telemetry.Timing) telemetry.Moment
@@ -27,7 +29,8 @@ var verboseEvents = [...]struct {
 	{"last_downstream_tx_byte_sent", func(t *telemetry.Timing) telemetry.Moment { return t.DownstreamLastTx }},
 }
 
-// events are the hops of a request, and its moments if verbose.
+// buildSpanEvents returns one event for each known phase of the request r. If
+// verbose is true, it also includes the known verboseEvents.
 func buildSpanEvents(r *telemetry.Record, verbose bool) (all []spanEvent) {
 	for h := range r.Hops {
 		all = append(all, spanEvent{h.Name, r.Start.Add(h.To.Offset()), h.Took()})

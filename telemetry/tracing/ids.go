@@ -6,12 +6,14 @@ import (
 	"sync"
 )
 
-// stock hands out random texts of one length. They are made many at once, as parts of one string: an allocation for each is a third of
-// what a request allocates. Who keeps a text keeps the others' bytes, too.
+// An idPool provides random ID strings of a fixed length. It generates them in
+// batches, as substrings of one string, because a separate allocation per ID
+// would be a third of a request's allocations. Retaining one ID retains its
+// whole batch.
 type idPool struct {
 	idLength int
-	generate func(g *rand.ChaCha8) string // some of them, one after the other
-	unused   sync.Pool                    // *string: what nobody has had yet
+	generate func(g *rand.ChaCha8) string // returns a batch of concatenated IDs
+	unused   sync.Pool                    // *string: the rest of a batch
 }
 
 func newIDPool(length int, fill func(g *rand.ChaCha8) string) *idPool {
@@ -31,11 +33,14 @@ func (s *idPool) nextID() string {
 	return text
 }
 
-// idsAtOnce is how many texts a stock makes in one go.
+// idsPerBatch is the number of IDs that an idPool generates at a time.
 const idsPerBatch = 16
 
-// Most traces that begin here are not sampled, and all that comes of them are headers that tell others so. Their ids are made as the text
-// of a traceparent that is not sampled; the other forms are parts of it, and the numbers are read back for a span that is exported.
+// The layout of a traceparent value. Most traces that start at the proxy are
+// not sampled, so their IDs appear only in propagation headers. The IDs of a
+// root span are therefore generated directly as an unsampled traceparent value.
+// The other header formats use substrings of that value, and the numeric IDs
+// are parsed from it only for a span that is exported.
 const (
 	traceparentLength = 55 // 00-<32 digits>-<16 digits>-00
 	traceIDOffset     = 3
@@ -44,7 +49,9 @@ const (
 	spanIDEnd         = 52
 )
 
-// Roots of Envoy's Zipkin tracer have the lower half of the trace id as their span id; those of OpenTelemetry have one of their own.
+// zipkinRootIDs and otelRootIDs provide the IDs of new root spans. As in Envoy,
+// a Zipkin root span uses the lower half of the trace ID as its span ID, and an
+// OpenTelemetry root span has an independent one.
 var (
 	zipkinRootIDs = newIDPool(traceparentLength, func(g *rand.ChaCha8) string {
 		return generateRootTraceparents(g, false)
@@ -72,7 +79,8 @@ func generateRootTraceparents(g *rand.ChaCha8, separateSpanID bool) string {
 	return string(text[:])
 }
 
-// nonZero is a random number that is not zero, which means "no id" in every trace context format.
+// randomNonZero returns a random number from g that is not zero, because zero
+// means "no ID" in every trace context format.
 func randomNonZero(g *rand.ChaCha8) uint64 {
 	for {
 		if v := g.Uint64(); v != 0 {
@@ -87,26 +95,28 @@ func randomID() uint64 {
 	return randomNonZero(g)
 }
 
-// readText fills in the numbers of a root that newRoots has made.
+// parseRootIDs sets the numeric trace and span IDs of c from c.rootTraceparent.
 func (c *spanContext) parseRootIDs() {
 	c.traceHigh, _ = parseHex64(c.rootTraceparent[traceIDOffset:traceIDLowOffset])
 	c.traceLow, _ = parseHex64(c.rootTraceparent[traceIDLowOffset : spanIDOffset-1])
 	c.id, _ = parseHex64(c.rootTraceparent[spanIDOffset:spanIDEnd])
 }
 
-// appendHex writes 16 digits.
+// putHex64 writes v to the first 16 bytes of dst as hexadecimal digits.
 func putHex64(dst []byte, v uint64) {
 	binary.BigEndian.PutUint64(dst, hexDigits32(uint32(v>>32)))
-	binary.BigEndian.PutUint64(dst[8:16], hexDigits32(uint32(v))) //nolint:gosec // the lower half
+	binary.BigEndian.PutUint64(dst[8:16], hexDigits32(uint32(v))) // the lower 32 bits
 }
 
-// hex8 is a number's eight digits, the first one in the highest byte. They are made side by side: each request has two dozen and more of
-// them, in its id and in that of its trace.
+// hexDigits32 returns the eight ASCII hexadecimal digits of v packed into a
+// uint64, with the most significant digit in the highest byte. It computes all
+// digits in parallel, because each request needs dozens of digits for its
+// request ID and trace ID.
 func hexDigits32(v uint32) uint64 {
 	x := uint64(v)
 	x = (x | x<<16) & 0x0000ffff0000ffff
 	x = (x | x<<8) & 0x00ff00ff00ff00ff
-	x = (x | x<<4) & 0x0f0f0f0f0f0f0f0f // a digit in each byte
+	x = (x | x<<4) & 0x0f0f0f0f0f0f0f0f // one nibble per byte
 	letters := (x + 0x0606060606060606) >> 4 & 0x0101010101010101
 	return x + 0x3030303030303030 + letters*('a'-'0'-10)
 }

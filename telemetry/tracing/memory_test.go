@@ -11,8 +11,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// All headers of a request are parts of one string, and so are those of an answer. Spans that wait for a collector do not keep large heads
-// for the few words that they show.
+// TestQueuedSpansDoNotRetainHeaderBlock verifies that a queued span does not
+// keep a large request or response header block in memory for the few values
+// that it uses. All headers of a message are substrings of one string.
 func TestQueuedSpansDoNotRetainHeaderBlock(t *testing.T) {
 	t.Run("request", func(t *testing.T) {
 		checkHeaderBlockIsReleased(t, func(r *telemetry.Record, head string) {

@@ -19,7 +19,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/otlp"
 )
 
-// reportOTel names the fields of an OpenTelemetryConfig that have no effect here.
+// reportUnsupportedOTel calls report for each setting in c that has no effect
+// in this proxy.
 func reportUnsupportedOTel(c *tracev3.OpenTelemetryConfig, report func(string, ...any)) {
 	if s := c.GetSampler(); s != nil && rootSpanLimit(s) == 0 {
 		report("sampler %s: not supported; using random_sampling", s.GetName())
@@ -34,7 +35,8 @@ func reportUnsupportedOTel(c *tracev3.OpenTelemetryConfig, report func(string, .
 	}
 }
 
-// newOTLP sends spans to an OpenTelemetry collector.
+// newOTLPExporter returns an exporter that sends spans to an OpenTelemetry
+// collector.
 func newOTLPExporter(c *tracev3.OpenTelemetryConfig, o *Options) (*exporter, error) {
 	resource, err := buildOTelResource(c, o)
 	if err != nil {
@@ -61,7 +63,7 @@ func newOTLPExporter(c *tracev3.OpenTelemetryConfig, o *Options) (*exporter, err
 	}}, nil
 }
 
-// enabled reads a BoolValue whose absence means true.
+// boolDefaultTrue returns the value of v, or true if v is nil.
 func boolDefaultTrue(v *wrapperspb.BoolValue) bool { return v == nil || v.GetValue() }
 
 func toOTLPSpan(f *finishedSpan) *tracepb.Span {
@@ -69,14 +71,14 @@ func toOTLPSpan(f *finishedSpan) *tracepb.Span {
 		TraceId: binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, f.ctx.traceHigh), f.ctx.traceLow),
 		SpanId:  binary.BigEndian.AppendUint64(nil, f.ctx.id),
 		Flags:   uint32(trace.FlagsSampled) | uint32(tracepb.SpanFlags_SPAN_FLAGS_CONTEXT_HAS_IS_REMOTE_MASK),
-		Name:    toValidUTF8(f.name), // by tracing.operation it may have a header in it
+		Name:    toValidUTF8(f.name), // tracing.operation may include a header
 		Kind:    tracepb.Span_SPAN_KIND_SERVER, StartTimeUnixNano: unixNanos(f.start),
 		EndTimeUnixNano: unixNanos(f.start.Add(f.duration)), Status: &tracepb.Status{},
 	}
 	if f.ctx.parentID != 0 {
 		s.ParentSpanId = binary.BigEndian.AppendUint64(nil, f.ctx.parentID)
 		s.Flags |= uint32(tracepb.SpanFlags_SPAN_FLAGS_CONTEXT_IS_REMOTE_MASK)
-		state, _ := trace.ParseTraceState(f.ctx.traceState) // a bad one is not exported
+		state, _ := trace.ParseTraceState(f.ctx.traceState) // an invalid tracestate is not exported
 		s.TraceState = state.String()
 	}
 	for _, t := range f.tags {
@@ -103,10 +105,13 @@ func toOTLPSpan(f *finishedSpan) *tracepb.Span {
 
 func unixNanos(at time.Time) uint64 { return uint64(max(at.UnixNano(), 0)) }
 
-// valid is text as protobuf wants it, which refuses other bytes.
+// toValidUTF8 replaces invalid UTF-8 in text, because protobuf rejects such
+// strings.
 func toValidUTF8(text string) string { return strings.ToValidUTF8(text, "\uFFFD") }
 
-// otelValue keeps the type that the configuration asks for; a value that is not of that type, as Envoy reads it, stays text.
+// toOTLPValue converts a tag's value to the type that the configuration
+// specifies, using Envoy's parsing rules. A value that cannot be parsed as that
+// type remains a string.
 func toOTLPValue(t spanTag) *commonpb.AnyValue {
 	switch t.valueType {
 	case tracingv3.CustomTag_INT:

@@ -17,7 +17,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// picky is a collector that refuses one span of each batch.
+// A partialSuccessCollector rejects one span of each batch.
 type partialSuccessCollector struct {
 	coltracepb.UnimplementedTraceServiceServer
 	t *testing.T
@@ -42,10 +42,12 @@ func (p *partialSuccessCollector) ServeHTTP(w http.ResponseWriter, r *http.Reque
 	if err != nil {
 		p.t.Error(err)
 	}
-	_, _ = w.Write(b) // the client may have gone
+	_, _ = w.Write(b) // the client may have disconnected
 }
 
-// Of a batch that a collector takes in part, the part is counted; and a query in the collector's path is sent.
+// TestOTLPPartialSuccessIsCounted verifies that the accepted and rejected spans
+// of a partly accepted batch are counted separately. It also checks that the
+// query string in the collector's URI is sent.
 func TestOTLPPartialSuccessIsCounted(t *testing.T) {
 	for name, c := range map[string]struct {
 		start  func(*partialSuccessCollector) string
@@ -63,7 +65,7 @@ func TestOTLPPartialSuccessIsCounted(t *testing.T) {
 			}
 			s := grpc.NewServer()
 			coltracepb.RegisterTraceServiceServer(s, p)
-			go func() { _ = s.Serve(l) }() // ends with Stop
+			go func() { _ = s.Serve(l) }() // returns on Stop
 			p.t.Cleanup(s.Stop)
 			return l.Addr().String()
 		}, `"grpc_service":{"envoy_grpc":{"cluster_name":"c"}}`},
@@ -83,7 +85,8 @@ func TestOTLPPartialSuccessIsCounted(t *testing.T) {
 	}
 }
 
-// A collector that is not there yet gets the batch as soon as it is, over each protocol.
+// TestSpansDeliveredToLateCollector verifies, for each protocol, that a
+// collector that is unreachable at first receives the batch once it is up.
 func TestSpansDeliveredToLateCollector(t *testing.T) {
 	for name, config := range map[string]string{
 		"Zipkin": zipkinTracingJSON(""),
@@ -94,7 +97,7 @@ func TestSpansDeliveredToLateCollector(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			collector := &restartingCollector{}
-			collector.requestCount.Store(1) // it is in order from the start
+			collector.requestCount.Store(1) // skip the initial failure
 			web, rpc := httptest.NewServer(collector), grpc.NewServer()
 			defer web.Close()
 			l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -102,7 +105,7 @@ func TestSpansDeliveredToLateCollector(t *testing.T) {
 				t.Fatal(err)
 			}
 			coltracepb.RegisterTraceServiceServer(rpc, collector)
-			go func() { _ = rpc.Serve(l) }() // ends with Stop
+			go func() { _ = rpc.Serve(l) }() // returns on Stop
 			defer rpc.Stop()
 			addr, dials := web.Listener.Addr().String(), 0
 			if name == "OTLP over gRPC" {
@@ -111,7 +114,7 @@ func TestSpansDeliveredToLateCollector(t *testing.T) {
 			p := NewProvider(testOptions(func(string) (Dialer, error) {
 				return func(ctx context.Context) (net.Conn, error) {
 					if dials++; dials < 3 {
-						addr := "127.0.0.1:1" // where nobody listens
+						addr := "127.0.0.1:1" // nothing listens on this port
 						return (&net.Dialer{}).DialContext(ctx, "tcp", addr)
 					}
 					return (&net.Dialer{}).DialContext(ctx, "tcp", addr)
@@ -127,7 +130,8 @@ func TestSpansDeliveredToLateCollector(t *testing.T) {
 	}
 }
 
-// A connection on which nothing is answered is given up for another.
+// TestUnresponsiveConnectionIsReplaced verifies that the exporter opens a new
+// connection if it gets no response on the current one.
 func TestUnresponsiveConnectionIsReplaced(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -136,7 +140,7 @@ func TestUnresponsiveConnectionIsReplaced(t *testing.T) {
 	collector, rpc := &restartingCollector{}, grpc.NewServer()
 	collector.requestCount.Store(1)
 	coltracepb.RegisterTraceServiceServer(rpc, collector)
-	go func() { _ = rpc.Serve(l) }() // ends with Stop
+	go func() { _ = rpc.Serve(l) }() // returns on Stop
 	defer rpc.Stop()
 	dials := 0
 	p := NewProvider(testOptions(func(string) (Dialer, error) {
@@ -159,17 +163,19 @@ func TestUnresponsiveConnectionIsReplaced(t *testing.T) {
 	closeProvider(t, p)
 }
 
-// deaf is a connection whose peer gets nothing once HTTP/2 is agreed on.
+// A blackholeConn lets the HTTP/2 handshake through and silently discards
+// larger writes.
 type blackholeConn struct{ net.Conn }
 
 func (d blackholeConn) Write(b []byte) (int, error) {
-	if len(b) > 200 { // more than preface and settings
+	if len(b) > 200 { // larger than the preface and SETTINGS
 		return len(b), nil
 	}
 	return d.Conn.Write(b)
 }
 
-// What the detectors find, later ones over earlier ones, as Envoy reads it.
+// TestResourceDetectors verifies that resource attributes are parsed as in
+// Envoy, and that later detectors override earlier ones.
 func TestResourceDetectors(t *testing.T) {
 	files := map[string]string{
 		dynatraceFiles[0]: "/run/dynatrace/1\n", "/run/dynatrace/1": "dt.entity.host=HOST-1\nodd\nteam=dynatrace\n",
@@ -210,8 +216,9 @@ func TestResourceDetectors(t *testing.T) {
 	}
 }
 
-// With the sampler of Dynatrace, of which istiod says that all requests are sampled, no more traces begin than it allows; those that a caller
-// has begun go on.
+// TestDynatraceSamplerLimitsRootSpans verifies that the Dynatrace sampler
+// limits the number of new traces even though istiod configures 100% sampling.
+// Traces that a caller started are not limited.
 func TestDynatraceSamplerLimitsRootSpans(t *testing.T) {
 	p := NewProvider(testOptions(dialTo("127.0.0.1:1")))
 	defer closeProvider(t, p)
@@ -227,7 +234,7 @@ func TestDynatraceSamplerLimitsRootSpans(t *testing.T) {
 			continued++
 		}
 	}
-	if begun < 50 || begun > 300 || continued != 5000 { // the minute may end meanwhile
+	if begun < 50 || begun > 300 || continued != 5000 { // the loop may cross a minute boundary
 		t.Errorf("%d traces begin, %d go on", begun, continued)
 	}
 

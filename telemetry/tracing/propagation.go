@@ -8,19 +8,21 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// Carrier is a block of request headers to which a span is written.
+// A Carrier is a block of request headers into which [Span.Inject] writes the
+// trace context.
 type Carrier interface {
-	// Set replaces all values of a header.
+	// Set replaces all values of the header h with value.
 	Set(h Header, value string)
-	// Del removes a header.
+	// Del removes the header h.
 	Del(h Header)
 }
 
-// Header is a header in which trace context travels. Half a dozen are written into each request, so whoever has a number of its own for
-// them need not look their names up.
+// A Header identifies a header that carries trace context. About six are
+// written to each request, so they are numbered, which lets a [Carrier] map
+// them to its own header indexes without looking up their names.
 type Header uint8
 
-// The headers of B3 propagation, and those of W3C Trace Context.
+// The headers of B3 propagation and W3C Trace Context.
 const (
 	B3 Header = iota
 	B3TraceID
@@ -37,25 +39,29 @@ var headerNames = [...]string{
 	Traceparent: "traceparent", Tracestate: "tracestate",
 }
 
-// String is the header's name, in lower case.
+// String returns the header's name in lowercase.
 func (h Header) String() string { return headerNames[h] }
 
-// spanContext is a span's place in its trace.
+// A spanContext identifies a span within its trace and holds the state that is
+// propagated with it.
 type spanContext struct {
 	traceHigh, traceLow uint64
-	id, parentID        uint64 // parent 0: a root
+	id, parentID        uint64 // parentID is 0 for a root span
 	sampled             bool
-	sharedWithCaller    bool // the span is the caller's own (zipkin shared_span_context)
-	b3SingleHeader      bool // B3 came as one header, and goes on as one
+	sharedWithCaller    bool // Zipkin's shared_span_context applies
+	b3SingleHeader      bool // B3 was received, and is sent, as one header
 	traceState          string
-	orphanTraceState    bool // the request has a tracestate that belongs to no trace
-	// text is that of a root's ids, see ids.go; empty where they came as numbers. The numbers of such a root are zero unless it is sampled.
+	orphanTraceState    bool // tracestate without a valid traceparent
+	// rootTraceparent holds the IDs of a new root span as a pregenerated
+	// traceparent value; see ids.go. It is empty if the IDs are stored only as
+	// numbers. If it is set, the numeric IDs are filled in only when the span
+	// is sampled.
 	rootTraceparent string
 }
 
 func (c *spanContext) isValid() bool { return c.traceHigh|c.traceLow != 0 && c.id != 0 }
 
-// traceID is 16 or 32 hex digits.
+// traceID returns the trace ID as 16 or 32 hexadecimal digits.
 func (c *spanContext) traceID() string {
 	if c.rootTraceparent != "" {
 		return c.rootTraceparent[traceIDOffset : spanIDOffset-1]
@@ -66,7 +72,7 @@ func (c *spanContext) traceID() string {
 	return formatHex64(c.traceHigh) + formatHex64(c.traceLow)
 }
 
-// spanID is 16 hex digits.
+// spanID returns the span ID as 16 hexadecimal digits.
 func (c *spanContext) spanID() string {
 	if c.rootTraceparent != "" {
 		return c.rootTraceparent[spanIDOffset:spanIDEnd]
@@ -88,7 +94,7 @@ func parseHex64(s string) (uint64, bool) {
 	return v, err == nil
 }
 
-// parseTraceID reads 16 or 32 hex digits.
+// parseTraceID parses a trace ID of 16 or 32 hexadecimal digits.
 func parseTraceID(s string) (high, low uint64, ok bool) {
 	if len(s) == 32 {
 		if high, ok = parseHex64(s[:16]); !ok {
@@ -100,18 +106,21 @@ func parseTraceID(s string) (high, low uint64, ok bool) {
 	return high, low, ok
 }
 
-// incoming is what a caller said: a parent, and perhaps a decision. Either may be missing.
+// An incomingContext is the trace context extracted from a request's headers: a
+// parent span and a sampling decision. Either may be missing.
 type incomingContext struct {
 	parent           spanContext
-	hasParent        bool // parent is set
+	hasParent        bool // whether parent is set
 	sampled          *bool
-	b3SingleHeader   bool // said in the single header of B3
-	orphanTraceState bool // there is a tracestate, and no traceparent that makes sense
+	b3SingleHeader   bool // received in the single b3 header
+	orphanTraceState bool // tracestate without a valid traceparent
 }
 
 var sampledTrue, sampledFalse = true, false
 
-// decision is the sampling state of the single header: "d" is for debug, which includes yes.
+// parseB3SamplingState parses the sampling state field of the single b3 header.
+// "d" means debug, which implies sampling. It returns nil if s is not a valid
+// state.
 func parseB3SamplingState(s string) *bool {
 	switch s {
 	case "1", "d":
@@ -122,7 +131,9 @@ func parseB3SamplingState(s string) *bool {
 	return nil
 }
 
-// decisionB3 is the header x-b3-sampled. What it does not know is no, as in Envoy.
+// parseB3SampledHeader parses the value of the x-b3-sampled header. It returns
+// nil if the header is not present. As in Envoy, an unrecognized value means
+// not sampled.
 func parseB3SampledHeader(s string, present bool) *bool {
 	switch {
 	case !present:
@@ -133,7 +144,8 @@ func parseB3SampledHeader(s string, present bool) *bool {
 	return &sampledFalse
 }
 
-// parseShort reads an id of up to 16 hex digits: old libraries of Zipkin's leave out zeros at the beginning.
+// parseUnpaddedHex64 parses an ID of 1 to 16 hexadecimal digits. Old Zipkin
+// libraries omit leading zeros.
 func parseUnpaddedHex64(s string) (uint64, bool) {
 	if len(s) == 0 || len(s) > 16 {
 		return 0, false
@@ -141,8 +153,10 @@ func parseUnpaddedHex64(s string) (uint64, bool) {
 	return parseHex64("0000000000000000"[len(s):] + s)
 }
 
-// extractB3 reads the single header, else the multiple ones (B3 propagation, openzipkin/b3-propagation). Ids that make no
-// sense count as absent, so that a new trace begins; Envoy would then not trace the request at all.
+// extractB3 extracts B3 trace context (openzipkin/b3-propagation) from the
+// single b3 header, or from the x-b3-* headers if there is none. Invalid IDs
+// are treated as absent, so a new trace is started. Envoy would not trace such
+// a request at all.
 func extractB3(h telemetry.Headers) (in incomingContext) {
 	get := func(name string) string { v, _ := h.Get(name); return v }
 	if single := get("b3"); single != "" {
@@ -167,7 +181,7 @@ func extractB3(h telemetry.Headers) (in incomingContext) {
 	}
 	in.sampled = parseB3SampledHeader(h.Get("x-b3-sampled"))
 	if get("x-b3-flags") == "1" {
-		in.sampled = &sampledTrue // debug
+		in.sampled = &sampledTrue // the debug flag implies sampling
 	}
 	var spanOK bool
 	if id := get("x-b3-traceid"); len(id) == 32 {
@@ -181,8 +195,10 @@ func extractB3(h telemetry.Headers) (in incomingContext) {
 	return in
 }
 
-// injectB3 writes the form that the caller used, the multiple headers if it used none, and removes the other: that names the
-// caller's span, and who prefers it would not see ours. (Envoy leaves it.)
+// injectB3 writes s to c in the B3 form that the caller used, or as x-b3-*
+// headers if the caller used neither. Unlike Envoy, it removes the headers of
+// the other form. They name the caller's span, so a backend that prefers that
+// form would not see the proxy's span.
 func injectB3(c Carrier, s *spanContext) {
 	sampled := "0"
 	if s.sampled {
@@ -214,8 +230,10 @@ func injectB3(c Carrier, s *spanContext) {
 	c.Del(B3)
 }
 
-// extractW3C reads traceparent and tracestate, of which several lines are one list (W3C Trace Context, section 3). Anything malformed is absent, save that capitals
-// are taken, as in Envoy.
+// extractW3C extracts trace context from the traceparent and tracestate headers
+// (W3C Trace Context, section 3). Repeated tracestate headers form one list. A
+// malformed traceparent is treated as absent, except that uppercase digits are
+// accepted, as in Envoy.
 func extractW3C(h telemetry.Headers) (in incomingContext) {
 	state, _ := h.Get("tracestate")
 	none := incomingContext{orphanTraceState: state != ""}
@@ -260,7 +278,9 @@ func injectW3C(c Carrier, s *spanContext) {
 	}
 }
 
-// injectState writes what other tracing systems have said of the trace (W3C Trace Context, section 3.3).
+// injectTraceState forwards the caller's vendor-specific tracestate header (W3C
+// Trace Context, section 3.3). It removes the header if it arrived without a
+// valid traceparent.
 func injectTraceState(c Carrier, s *spanContext) {
 	if s.traceState != "" {
 		c.Set(Tracestate, s.traceState)

@@ -8,9 +8,12 @@ import (
 	"testing"
 )
 
-// Sampling as Envoy's connection manager does it: reason in the id, forced by headers, at random by the id, bounded overall.
+// TestSamplingDecision verifies that sampling works as in Envoy's connection
+// manager. The decision is read from the request ID, forced by headers, or
+// derived from the ID's random part, and is capped by overall_sampling.
 func TestSamplingDecision(t *testing.T) {
-	const low, high = "00000001-0b1c-4f3a-8f7e-1c2b3a4d5e6f", "0000270f-0b1c-4f3a-8f7e-1c2b3a4d5e6f" // 1 and 9999
+	// Sampling values 1 and 9999.
+	const low, high = "00000001-0b1c-4f3a-8f7e-1c2b3a4d5e6f", "0000270f-0b1c-4f3a-8f7e-1c2b3a4d5e6f"
 	p := NewProvider(Options{})
 	for _, c := range []struct {
 		name    string
@@ -97,7 +100,8 @@ func BenchmarkRequestID(b *testing.B) {
 	}
 }
 
-// Forms of B3 and W3C headers, good and bad.
+// TestExtractTraceContext covers valid and invalid forms of the B3 and W3C
+// headers.
 func TestExtractTraceContext(t *testing.T) {
 	const trace, span = "463ac35c9f6413ad48485a3953bb6124", "a2fb4a1d1a96d312"
 	b3 := func(h headerMap) (string, string, string) { return describeIncoming(extractB3(h)) }
@@ -179,7 +183,8 @@ func describeIncoming(in incomingContext) (trace, span, sampled string) {
 	return in.parent.traceID(), formatHex64(in.parent.id), sampled
 }
 
-// B3 with W3C: B3 is read first, W3C when there is none; both are written.
+// TestB3FallsBackToW3C verifies that with USE_B3_WITH_W3C_PROPAGATION, W3C
+// context is read if there is no B3 context, and both formats are injected.
 func TestB3FallsBackToW3C(t *testing.T) {
 	z := startZipkin(t)
 	p := NewProvider(testOptions(dialTo(z.Listener.Addr().String())))
@@ -194,7 +199,8 @@ func TestB3FallsBackToW3C(t *testing.T) {
 	}
 }
 
-// A caller that used the single header gets it back, and nobody gets both.
+// TestB3HeaderFormIsPreserved verifies that B3 context is injected in the form
+// that the caller used, and never in both forms.
 func TestB3HeaderFormIsPreserved(t *testing.T) {
 	p := NewProvider(testOptions(dialTo("127.0.0.1:1")))
 	defer closeProvider(t, p)
@@ -227,7 +233,8 @@ func TestB3HeaderFormIsPreserved(t *testing.T) {
 	}
 }
 
-// Id forms: shared spans, 64 bits, timestamps, no propagation.
+// TestTraceIDOptions covers shared spans, 64-bit trace IDs, timestamped trace
+// IDs and no_context_propagation.
 func TestTraceIDOptions(t *testing.T) {
 	p := NewProvider(testOptions(dialTo("127.0.0.1:1")))
 	defer closeProvider(t, p)
@@ -260,7 +267,8 @@ func TestTraceIDOptions(t *testing.T) {
 			t.Errorf("no_context_propagation: %v", out)
 		}
 	}
-	const short = "00-0000000000000000a2fb4a1d1a96d312-463ac35c9f6413ad-01" // a Zipkin client's, as OpenTelemetry passes it on
+	// A 64-bit Zipkin ID in W3C format.
+	const short = "00-0000000000000000a2fb4a1d1a96d312-463ac35c9f6413ad-01"
 	otel := newTracer(t, p, otelTracingJSON(`"grpc_service":{"envoy_grpc":{"cluster_name":"c"}}`)).Start(
 		headerMap{"traceparent": short}, Sampled)
 	if id := otel.TraceID(); id != "0000000000000000a2fb4a1d1a96d312" {
@@ -268,7 +276,9 @@ func TestTraceIDOptions(t *testing.T) {
 	}
 }
 
-// A copy of a request can be left out of its trace, and taken in.
+// TestSampleOverridesDecisionForMirror verifies that Span.Sample can turn
+// sampling on or off for a mirrored request without affecting the original
+// span.
 func TestSampleOverridesDecisionForMirror(t *testing.T) {
 	p := NewProvider(testOptions(dialTo("127.0.0.1:1")))
 	defer closeProvider(t, p)
@@ -289,7 +299,8 @@ func TestSampleOverridesDecisionForMirror(t *testing.T) {
 	}
 }
 
-// Whatever the headers say, extraction does not panic, and what it accepts is a valid parent that survives a round trip.
+// FuzzExtract verifies that extraction never panics, and that every parent that
+// it accepts is valid and survives a round trip.
 func FuzzExtract(f *testing.F) {
 	f.Add("463ac35c9f6413ad48485a3953bb6124-a2fb4a1d1a96d312-1", "463ac35c9f6413ad",
 		"00-463ac35c9f6413ad48485a3953bb6124-a2fb4a1d1a96d312-01")

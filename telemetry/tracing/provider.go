@@ -15,53 +15,65 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/httpservice"
 )
 
-// Dialer opens a connection to a collector. The bytes on it are plain: what the cluster wants (TLS, HBONE) is the dialer's.
+// A Dialer opens a connection to a collector. The caller reads and writes
+// plaintext; the Dialer applies the transport that the cluster requires, such
+// as TLS or HBONE.
 type Dialer = httpservice.Dialer
 
-// Options are what tracing takes from the process.
+// Options configures [NewProvider].
 type Options struct {
-	// Dial finds the way to a cluster by its name; an error refuses the configuration. Needed if a provider is configured.
+	// Dial returns a Dialer for the cluster with the given name. If it returns
+	// an error, [Provider.Tracer] rejects the tracing provider that uses the
+	// cluster. Dial is required if any tracing provider is configured.
 	Dial func(cluster string) (Dialer, error)
-	// ServiceName is the name under which Zipkin shows us: node.cluster, "<service account>.<namespace>".
+	// ServiceName is the proxy's service name in Zipkin. It is node.cluster,
+	// which has the form "<service account>.<namespace>".
 	ServiceName string
-	// NodeID and Zone are the tags node_id and zone; empty leaves them out.
+	// NodeID and Zone are the values of the span tags node_id and zone. An
+	// empty value omits the tag.
 	NodeID, Zone string
-	// LocalAddress is our own address, for Zipkin's localEndpoint.
+	// LocalAddress is the proxy's IP address, reported in Zipkin's
+	// localEndpoint.
 	LocalAddress netip.Addr
-	// Format is what tag formats take from the process.
+	// Format is used to compile the format strings in tags and operation names.
 	Format format.Options
-	// Queue bounds the spans that wait for one collector. Default 1024, Envoy's default for OpenTelemetry.
+	// Queue is the maximum number of spans queued for one collector. The
+	// default is 1024, which is Envoy's default for OpenTelemetry.
 	Queue int
-	// ReadFile is for the resource detector of Dynatrace. nil: [os.ReadFile].
+	// ReadFile reads files for the Dynatrace resource detector. If it is nil,
+	// [os.ReadFile] is used.
 	ReadFile func(name string) ([]byte, error)
-	// Log is told of tracing that is configured and does not happen, and of spans that are lost. nil: silence.
+	// Log receives warnings about unsupported tracing configuration and lost
+	// spans. If it is nil, nothing is logged.
 	Log *slog.Logger
 }
 
-// collector is what a way to a collector takes from the process.
+// clientOptions returns the options for creating a client for a collector.
 func (o *Options) clientOptions() httpservice.Options {
 	return httpservice.Options{Dial: o.Dial, Format: o.Format}
 }
 
-// Counts tell what became of the spans of all exporters, since the start.
+// Counts holds the number of spans by delivery outcome, summed over all
+// exporters since [NewProvider] was called.
 type Counts struct {
-	Sent    uint64 // taken by a collector
-	Dropped uint64 // never sent: the queue was full
-	Failed  uint64 // sent, and not taken
+	Sent    uint64 // accepted by a collector
+	Dropped uint64 // never sent because the queue was full
+	Failed  uint64 // sent but not accepted
 }
 
-// Provider holds the exporters of a process. Its methods may be called from any goroutine.
+// A Provider creates tracers and owns the span exporters that they share. A
+// process needs only one. Its methods are safe for concurrent use.
 type Provider struct {
 	opts   Options
 	counts delivery.Counts
 
 	mu        sync.Mutex
 	exporters map[string]*sharedExporter
-	warnedAt  map[string]time.Time // what refused has written to the log, and when
-	draining  sync.WaitGroup       // exporters that nobody uses any more, still sending
+	warnedAt  map[string]time.Time // when each warning was last logged
+	draining  sync.WaitGroup       // released exporters that are still sending
 }
 
-// NewProvider returns a provider without exporters.
+// NewProvider returns a Provider that has no exporters yet.
 func NewProvider(o Options) *Provider {
 	if o.Queue <= 0 {
 		o.Queue = 1024
@@ -72,20 +84,26 @@ func NewProvider(o Options) *Provider {
 	return &Provider{opts: o, exporters: map[string]*sharedExporter{}, warnedAt: map[string]time.Time{}}
 }
 
-// Counts are the counters for metrics.
+// Counts returns the current delivery counters, for export as metrics.
 func (p *Provider) Counts() Counts {
 	return Counts{p.counts.Sent.Load(), p.counts.Dropped.Load(), p.counts.Failed.Load()}
 }
 
-// exporter sends spans to a collector; see [delivery.QueueOptions].
+// An exporter sends batches of spans to one collector. Its fields correspond to
+// Send, Close and Timeout in [delivery.QueueOptions].
 type exporter struct {
 	send    func(ctx context.Context, batch []finishedSpan) error
 	close   func()
 	timeout time.Duration
 }
 
-// newQueue makes the queue of an exporter. Half the 4 MiB that a gRPC server takes by default are 500 spans of 4 KiB, and a client that sends long headers does not cost
-// the others their spans. Batches grow so far while spans wait: a busy proxy takes tens of milliseconds for a round trip to a collector.
+// newSpanQueue returns the delivery queue for out, which holds at most size
+// spans.
+//
+// A message is limited to 500 spans or 2 MiB. That is half the default limit of
+// a gRPC server, so one client's long headers cannot cause other clients' spans
+// to be rejected. Batches grow to that size while spans are waiting, because a
+// round trip to the collector takes tens of milliseconds on a busy proxy.
 func newSpanQueue(out *exporter, size int, counts *delivery.Counts, log *slog.Logger) *delivery.Queue[finishedSpan] {
 	return delivery.NewQueue(delivery.QueueOptions[finishedSpan]{
 		Send: out.send, Close: out.close, Size: finishedSpan.size, Timeout: out.timeout,
@@ -96,9 +114,10 @@ func newSpanQueue(out *exporter, size int, counts *delivery.Counts, log *slog.Lo
 	})
 }
 
-const spanBatchSize = 100 // spans: some 100 KiB
+const spanBatchSize = 100 // spans per batch, about 100 KiB
 
-// sharedExporter is an exporter with its queue, used by every tracer that has this configuration.
+// A sharedExporter is the queue of an exporter, shared by all tracers with the
+// same provider configuration.
 type sharedExporter struct {
 	*delivery.Queue[finishedSpan]
 	configKey   string
@@ -106,7 +125,9 @@ type sharedExporter struct {
 	rootLimiter rootSpanLimiter
 }
 
-// acquire finds or makes the exporter of a provider's configuration.
+// acquireExporter returns the shared exporter for the provider configuration c
+// and increments its reference count. If there is none yet, it calls start to
+// create one.
 func (p *Provider) acquireExporter(c *tracev3.Tracing_Http, start func() (*exporter, error)) (*sharedExporter, error) {
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(c.GetTypedConfig())
 	if err != nil {
@@ -129,18 +150,23 @@ func (p *Provider) acquireExporter(c *tracev3.Tracing_Http, start func() (*expor
 	return e, nil
 }
 
-// release lets go of an exporter, which sends what it still has when nobody else uses it.
+// releaseExporter decrements the reference count of e. When the count reaches
+// zero, e sends its remaining spans in the background and stops.
 func (p *Provider) releaseExporter(e *sharedExporter) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if e.refCount--; e.refCount > 0 || p.exporters[e.configKey] != e { // used, or closed already
+	// Still in use, or already closed.
+	if e.refCount--; e.refCount > 0 || p.exporters[e.configKey] != e {
 		return
 	}
 	delete(p.exporters, e.configKey)
-	p.draining.Go(func() { e.Stop(context.Background()) }) // sends the rest; each request has its own timeout
+	// No deadline is needed, because each request has its own timeout.
+	p.draining.Go(func() { e.Stop(context.Background()) })
 }
 
-// Close sends what is queued, for as long as ctx allows, and stops all exporters. Spans that come later are dropped.
+// Close stops all exporters after sending their queued spans, and abandons any
+// spans that remain when ctx is done. Spans that finish after Close are
+// dropped.
 func (p *Provider) Close(ctx context.Context) {
 	p.mu.Lock()
 	all := p.exporters

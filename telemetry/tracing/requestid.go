@@ -10,10 +10,11 @@ import (
 	uuidv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/request_id/uuid/v3"
 )
 
-// Reason is why a request is traced, or that it is not.
+// A Reason is the tracing decision for a request: either the reason that it is
+// traced, or [NotTraced].
 type Reason uint8
 
-// The reasons, as the request id tells them.
+// The reasons, each with the digit that encodes it in a request ID.
 const (
 	NotTraced     Reason = iota // '4'
 	Sampled                     // '9'
@@ -23,23 +24,26 @@ const (
 
 const (
 	uuidLength       = 36
-	reasonDigitIndex = 14 // the version digit of the UUID: "xxxxxxxx-xxxx-4xxx-…"
+	reasonDigitIndex = 14 // the UUID's version digit: "xxxxxxxx-xxxx-4xxx-…"
 )
 
 var reasonDigits = [...]byte{NotTraced: '4', Sampled: '9', ServiceForced: 'a', ClientForced: 'b'}
 
-// randomness is ChaCha8 with a seed from crypto/rand, one generator per core. A request id must not be guessable from others,
-// which this generator promises (C2SP chacha8rand: its state does not follow from its output, nor past output from its state);
-// crypto/rand itself costs ten times as much, and would be a tenth of what a request may cost.
+// rngPool holds ChaCha8 generators seeded from crypto/rand, about one per CPU.
+// A request ID must not be predictable from other IDs. ChaCha8 guarantees that:
+// according to C2SP chacha8rand, its state cannot be derived from its output,
+// nor past output from its state. Reading crypto/rand directly would cost ten
+// times as much, a tenth of a request's CPU budget.
 var rngPool = sync.Pool{New: func() any {
 	var seed [32]byte
-	_, _ = crand.Read(seed[:]) // never fails (crypto/rand)
+	_, _ = crand.Read(seed[:]) // crypto/rand never fails
 	return rand.NewChaCha8(seed)
 }}
 
 var requestIDPool = newIDPool(uuidLength, generateRequestIDs)
 
-// NewRequestID makes a random UUID (RFC 9562 version 4) for x-request-id.
+// NewRequestID returns a random UUID (RFC 9562, version 4) for the x-request-id
+// header.
 func NewRequestID() string { return requestIDPool.nextID() }
 
 func generateRequestIDs(g *rand.ChaCha8) string {
@@ -47,7 +51,7 @@ func generateRequestIDs(g *rand.ChaCha8) string {
 	for i := range idsPerBatch {
 		var digits [32]byte
 		putHex64(digits[:16], g.Uint64()&^0xf000|0x4000)           // version 4
-		putHex64(digits[16:], g.Uint64()<<2>>2|0x8000000000000000) // the variant of RFC 9562
+		putHex64(digits[16:], g.Uint64()<<2>>2|0x8000000000000000) // the RFC 9562 variant
 		s := text[i*uuidLength:][:uuidLength]
 		copy(s[0:8], digits[0:8])
 		copy(s[9:13], digits[8:12])
@@ -59,19 +63,27 @@ func generateRequestIDs(g *rand.ChaCha8) string {
 	return string(text[:])
 }
 
-// RequestIDConfig is HttpConnectionManager.request_id_extension for UUIDs. Use [DefaultRequestID] or [CompileRequestID].
+// RequestIDConfig holds the settings of
+// HttpConnectionManager.request_id_extension for UUID request IDs. Obtain one
+// from [DefaultRequestID] or [CompileRequestID].
 type RequestIDConfig struct {
-	// PackReason writes the reason into the id, and believes the one that it has.
+	// PackReason, if true, encodes the tracing decision in the request ID and
+	// trusts a decision that the ID already contains.
 	PackReason bool
-	// UseForSampling takes the random number for sampling from the id, so that every proxy on the way of a request decides
-	// alike. Without it each request is sampled, save those of traces that are not, and the id stays as it is.
+	// UseForSampling, if true, derives the random number for sampling from the
+	// request ID, so that all proxies on a request's path make the same
+	// decision. If it is false, the ID is left unchanged, and every request is
+	// sampled unless it belongs to an unsampled trace.
 	UseForSampling bool
 }
 
-// DefaultRequestID is what Envoy does without request_id_extension.
+// DefaultRequestID is the configuration that Envoy uses if request_id_extension
+// is not set.
 var DefaultRequestID = RequestIDConfig{PackReason: true, UseForSampling: true}
 
-// CompileRequestID translates request_id_extension; nil is the default.
+// CompileRequestID converts request_id_extension to a RequestIDConfig. It
+// returns [DefaultRequestID] if e is nil, and an error if the extension is not
+// a valid UuidRequestIdConfig.
 func CompileRequestID(e *hcmv3.RequestIDExtension) (RequestIDConfig, error) {
 	out := DefaultRequestID
 	config := e.GetTypedConfig()
@@ -95,7 +107,8 @@ func CompileRequestID(e *hcmv3.RequestIDExtension) (RequestIDConfig, error) {
 	return out, nil
 }
 
-// ReasonOf reads the reason from a request id; NotTraced if it is no UUID.
+// ReasonOf returns the tracing decision encoded in a request ID. It returns
+// [NotTraced] if id does not have the length of a UUID.
 func ReasonOf(id string) Reason {
 	if len(id) != uuidLength {
 		return NotTraced
@@ -108,7 +121,8 @@ func ReasonOf(id string) Reason {
 	return NotTraced
 }
 
-// WithReason writes the reason into a request id. An id that is no UUID, or has the reason already, is returned as it is.
+// WithReason returns id with the tracing decision r encoded in it. It returns
+// id unchanged if id does not have the length of a UUID.
 func WithReason(id string, r Reason) string {
 	if len(id) != uuidLength || id[reasonDigitIndex] == reasonDigits[r] {
 		return id
@@ -116,7 +130,8 @@ func WithReason(id string, r Reason) string {
 	return id[:reasonDigitIndex] + string(reasonDigits[r]) + id[reasonDigitIndex+1:]
 }
 
-// hexValues are the values of hexadecimal digits; -1: it is none.
+// hexDigitValues maps each hexadecimal digit to its value, and every other byte
+// to -1.
 var hexDigitValues = func() (t [256]int8) {
 	for i := range t {
 		t[i] = -1
@@ -130,7 +145,9 @@ var hexDigitValues = func() (t [256]int8) {
 	return t
 }()
 
-// sample is the number from 0 to 9999 that a request id stands for; ok is false if its first eight characters are not hex.
+// samplingValue derives a number from 0 to 9999 from a request ID, for
+// comparison with the sampling rates. ok is false if id does not start with
+// eight hexadecimal digits.
 func samplingValue(id string) (n uint64, ok bool) {
 	if len(id) < 8 {
 		return 0, false

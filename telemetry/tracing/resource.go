@@ -16,19 +16,23 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// otelResource is what we are: service.name, the SDK, and what the detectors find, later ones over earlier ones.
+// buildOTelResource returns the OpenTelemetry resource that identifies this
+// proxy. It contains service.name, the SDK attributes, and the attributes found
+// by the configured resource detectors. Later attributes override earlier ones
+// with the same name.
 func buildOTelResource(c *tracev3.OpenTelemetryConfig, o *Options) (*resourcepb.Resource, error) {
 	attributes := map[string]string{}
 	if boolDefaultTrue(c.GetSetTelemetrySdkResourceAttributes()) {
 		attributes["telemetry.sdk.name"], attributes["telemetry.sdk.language"], attributes["telemetry.sdk.version"] = "opentelemetry", "go", otel.Version()
 	}
 	if boolDefaultTrue(c.GetSetServiceNameResourceAttribute()) {
-		attributes["service.name"] = firstNonEmpty(c.GetServiceName(), "unknown_service:envoy") // Envoy's default
+		// Envoy's default.
+		attributes["service.name"] = firstNonEmpty(c.GetServiceName(), "unknown_service:envoy")
 	}
 	for _, d := range c.GetResourceDetectors() {
 		detect := lookupResourceDetector(d)
 		if detect == nil {
-			continue // reportOTel has said so
+			continue // reported by reportUnsupportedOTel
 		}
 		found, err := detect(d, o)
 		if err != nil {
@@ -47,8 +51,9 @@ func buildOTelResource(c *tracev3.OpenTelemetryConfig, o *Options) (*resourcepb.
 	return r, nil
 }
 
-// detector finds one of Envoy's resource detectors by the type of its configuration, or, where that is left out, by its name. nil:
-// there is none.
+// lookupResourceDetector returns the implementation of the Envoy resource
+// detector c. It selects by the type of c's configuration, or by c's name if
+// there is no configuration. It returns nil if the detector is not supported.
 func lookupResourceDetector(
 	c *corev3.TypedExtensionConfig,
 ) func(*corev3.TypedExtensionConfig, *Options) ([][2]string, error) {
@@ -67,7 +72,8 @@ func lookupResourceDetector(
 	return nil
 }
 
-// detectEnvironment reads OTEL_RESOURCE_ATTRIBUTES.
+// detectEnvironment returns the resource attributes in the environment variable
+// OTEL_RESOURCE_ATTRIBUTES.
 func detectEnvironment(_ *corev3.TypedExtensionConfig, o *Options) ([][2]string, error) {
 	if o.Format.Env == nil {
 		return nil, nil
@@ -76,14 +82,18 @@ func detectEnvironment(_ *corev3.TypedExtensionConfig, o *Options) ([][2]string,
 	return parseKeyValuePairs(list, ","), nil
 }
 
-// dynatraceFiles are there where Dynatrace's agent or operator is. What the first contains is another file's name.
+// dynatraceFiles lists the metadata files that the Dynatrace agent or operator
+// provides. The first file contains the name of another file, which holds the
+// metadata.
 var dynatraceFiles = [...]string{
 	"dt_metadata_e617c525669e072eebe3d0f08212e8f2.properties",
 	"/var/lib/dynatrace/enrichment/dt_metadata.properties",
 	"/var/lib/dynatrace/enrichment/dt_host_metadata.properties",
 }
 
-// detectDynatrace reads the files. Which of them there are depends on how Dynatrace was installed: a missing one is no error.
+// detectDynatrace returns the resource attributes in dynatraceFiles. A missing
+// file is not an error, because the set of files depends on how Dynatrace was
+// installed.
 func detectDynatrace(_ *corev3.TypedExtensionConfig, o *Options) (found [][2]string, _ error) {
 	read := o.ReadFile
 	if read == nil {
@@ -101,7 +111,8 @@ func detectDynatrace(_ *corev3.TypedExtensionConfig, o *Options) (found [][2]str
 	return found, nil
 }
 
-// detectStatic takes what the configuration says.
+// detectStatic returns the resource attributes that are listed in the
+// detector's configuration.
 func detectStatic(c *corev3.TypedExtensionConfig, _ *Options) (found [][2]string, _ error) {
 	m := &detectorsv3.StaticConfigResourceDetectorConfig{}
 	if c.GetTypedConfig() != nil {
@@ -115,7 +126,9 @@ func detectStatic(c *corev3.TypedExtensionConfig, _ *Options) (found [][2]string
 	return found, nil
 }
 
-// pairs reads a list of name=value. As in Envoy, one that is not of that form is left out, be it for a second "=".
+// parseKeyValuePairs parses a list of name=value pairs that are delimited by
+// separator. As in Envoy, it skips malformed pairs, including those with a
+// second "=".
 func parseKeyValuePairs(list, separator string) (all [][2]string) {
 	for pair := range strings.SplitSeq(list, separator) {
 		k, v, ok := strings.Cut(pair, "=")

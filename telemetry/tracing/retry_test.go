@@ -14,7 +14,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// restarting is a collector that cannot take the first batch.
+// A restartingCollector fails the first export as unavailable and accepts later
+// ones.
 type restartingCollector struct {
 	coltracepb.UnimplementedTraceServiceServer
 	requestCount atomic.Int32
@@ -35,7 +36,8 @@ func (r *restartingCollector) ServeHTTP(w http.ResponseWriter, _ *http.Request) 
 	}
 }
 
-// A collector that is restarting gets the batch again, over each protocol, and nothing is lost.
+// TestBatchIsRetriedAfterCollectorRestart verifies, for each protocol, that a
+// restarting collector receives the batch again and no span is lost.
 func TestBatchIsRetriedAfterCollectorRestart(t *testing.T) {
 	overHTTP := func(t *testing.T) (*restartingCollector, string) {
 		r := &restartingCollector{}
@@ -50,7 +52,7 @@ func TestBatchIsRetriedAfterCollectorRestart(t *testing.T) {
 		}
 		r, s := &restartingCollector{}, grpc.NewServer()
 		coltracepb.RegisterTraceServiceServer(s, r)
-		go func() { _ = s.Serve(l) }() // ends with Stop
+		go func() { _ = s.Serve(l) }() // returns on Stop
 		t.Cleanup(s.Stop)
 		return r, l.Addr().String()
 	}

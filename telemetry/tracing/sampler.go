@@ -9,11 +9,14 @@ import (
 	samplersv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/tracers/opentelemetry/samplers/v3"
 )
 
-// defaultRootsPerMinute is that of Envoy's sampler for Dynatrace.
+// defaultRootsPerMinute is the default root_spans_per_minute of Envoy's
+// Dynatrace sampler.
 const defaultRootsPerMinute = 1000
 
-// rootsPerMinute is how many traces may begin here in a minute by the sampler of Dynatrace; 0: any number. With that sampler istiod has all
-// requests sampled, and leaves it to the sampler to be choosy.
+// rootSpanLimit returns the number of traces per minute that the Dynatrace
+// sampler s allows to start at this proxy. It returns 0, meaning no limit, for
+// any other sampler. With the Dynatrace sampler, istiod configures 100%
+// sampling and relies on the sampler to reduce the rate.
 func rootSpanLimit(s *corev3.TypedExtensionConfig) uint32 {
 	c := &samplersv3.DynatraceSamplerConfig{}
 	if !s.GetTypedConfig().MessageIs(c) || s.GetTypedConfig().UnmarshalTo(c) != nil {
@@ -22,16 +25,21 @@ func rootSpanLimit(s *corev3.TypedExtensionConfig) uint32 {
 	return cmp.Or(c.GetRootSpansPerMinute(), defaultRootsPerMinute)
 }
 
-// roots counts the requests of a minute that a trace could begin with. The zero roots is usable, by any number of goroutines.
+// A rootSpanLimiter limits the number of new traces per minute by counting the
+// requests that could start one. The zero value is ready to use and is safe for
+// concurrent use.
 type rootSpanLimiter struct{ minute, count atomic.Int64 }
 
-// take tells whether a trace begins. Of the first requests of a minute all do, up to half of what is allowed; of as many again half of them
-// do, then a quarter, and so on. random is the trace's, of which the lowest bits decide.
+// shouldSample reports whether a request should start a sampled trace. In each
+// minute, the first perMinute/2 requests are all sampled. Half of the next
+// perMinute/2 requests are sampled, then a quarter, and so on. The low bits of
+// random, which is taken from the trace ID, make the choice.
 func (r *rootSpanLimiter) shouldSample(perMinute uint32, now time.Time, random uint64) bool {
 	minute := now.Unix() / 60
 	if last := r.minute.Load(); last != minute && r.minute.CompareAndSwap(last, minute) {
 		r.count.Store(0)
 	}
-	halvings := min(uint64(r.count.Add(1)-1)/uint64(max(perMinute/2, 1)), 63) //nolint:gosec // it is not negative
+	// The count is never negative.
+	halvings := min(uint64(r.count.Add(1)-1)/uint64(max(perMinute/2, 1)), 63)
 	return random&(1<<halvings-1) == 0
 }

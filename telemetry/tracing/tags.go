@@ -10,14 +10,17 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// tag is a name and a value; typed is how an exporter that knows types shows it.
+// A spanTag is a name and value attached to a span. valueType is the type to
+// which the value is converted by exporters that support typed attributes.
 type spanTag struct {
 	name, value string
 	valueType   tracingv3.CustomTag_ValueType
 }
 
-// makeTags are Envoy's standard tags, the configured ones, which win over standard ones of the same name, and those of a gRPC answer,
-// which win over both: as in Envoy. failed is the status of an OpenTelemetry span.
+// buildTags returns the tags of the span for r. As in Envoy, custom tags
+// override standard tags with the same name, and the gRPC status tags override
+// both. failed reports whether an OpenTelemetry span should have the error
+// status.
 func (t *Tracer) buildTags(r *telemetry.Record) (tags []spanTag, failed bool) {
 	tags = make([]spanTag, 0, 24+len(t.customTags))
 	add := func(name, value string) { tags = append(tags, spanTag{name: name, value: value}) }
@@ -74,12 +77,12 @@ func (t *Tracer) buildTags(r *telemetry.Record) (tags []spanTag, failed bool) {
 	add("http.status_code", strconv.Itoa(r.ResponseCode))
 	add("response_size", strconv.FormatUint(r.BytesSent, 10))
 	add("response_flags", r.Flags.String())
-	if r.Authz.Verdict != nil { // ours: see telemetry.AuthzNamespace
+	if r.Authz.Verdict != nil { // not in Envoy; see telemetry.AuthzNamespace
 		add("authz.policy", r.Authz.Policy)
 		ifSet("authz.rule", r.Authz.Rule)
 		add("authz.reason", r.Authz.Reason())
 	}
-	if r.Failure != nil { // ours, too: see telemetry.FailureNamespace
+	if r.Failure != nil { // not in Envoy; see telemetry.FailureNamespace
 		add("failure.cause", r.Failure.Cause.String())
 		add("failure.reason", r.Failure.Reason())
 		add("failure.look_at", r.Failure.LookAt())
@@ -99,7 +102,8 @@ func (t *Tracer) buildTags(r *telemetry.Record) (tags []spanTag, failed bool) {
 	if header(statusBlock, "grpc-status") == "" {
 		statusBlock = r.ResponseHeaders
 	}
-	if status := header(statusBlock, "grpc-status"); status != "" { // to gRPC-Web, too, and to whatever else gets one
+	// This applies to any response with a grpc-status, including gRPC-Web.
+	if status := header(statusBlock, "grpc-status"); status != "" {
 		code := spanTag{name: "grpc.status_code", value: status}
 		tags, failed = setTag(tags, code), code.updateErrorStatus(failed)
 		if message := header(statusBlock, "grpc-message"); message != "" {
@@ -112,8 +116,12 @@ func (t *Tracer) buildTags(r *telemetry.Record) (tags []spanTag, failed bool) {
 	return tags, failed
 }
 
-// fails is what a tag makes of an OpenTelemetry span's status. Envoy goes by the codes, whoever has set them, and not by the tag "error",
-// which a request has, too, whose client left before there was an answer: that is no failure of the server's.
+// updateErrorStatus reports whether an OpenTelemetry span has the error status
+// after t is set, given its previous status wasFailed.
+//
+// Envoy derives the status from the HTTP and gRPC status code tags, even custom
+// ones, and not from the "error" tag. That tag is also set if the client
+// disconnected before the response, which is not a server failure.
 func (t *spanTag) updateErrorStatus(wasFailed bool) bool {
 	switch t.name {
 	case "http.status_code":
@@ -121,7 +129,8 @@ func (t *spanTag) updateErrorStatus(wasFailed bool) bool {
 		return wasFailed || err == nil && code >= 500
 	case "grpc.status_code":
 		code, err := strconv.Atoi(t.value)
-		return err == nil && telemetry.ServerError(code) && code != 8 // who asks for too much may be to blame himself
+		// ResourceExhausted (8) may be the client's fault.
+		return err == nil && telemetry.ServerError(code) && code != 8
 	}
 	return wasFailed
 }
@@ -136,7 +145,9 @@ func setTag(tags []spanTag, t spanTag) []spanTag {
 	return append(tags, t)
 }
 
-// url is what http.url shows: the path that the client asked for, cut to max_path_tag_length.
+// urlTagValue returns the value of the http.url tag. It uses originalPath, the
+// path before any rewrite, if that is not empty, and truncates the path to
+// max_path_tag_length.
 func (t *Tracer) urlTagValue(r *telemetry.Record, originalPath string) string {
 	path := firstNonEmpty(originalPath, r.Path)
 	if len(path) > t.maxPathLength {

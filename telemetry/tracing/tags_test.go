@@ -6,8 +6,10 @@ import (
 	"testing"
 )
 
-// A grpc-status is on the span whoever asked: gRPC, gRPC-Web or a browser. The one in the trailers counts, and what Envoy calls the
-// server's fault is an error.
+// TestGRPCStatusTags verifies that a response's grpc-status is added to the
+// span for any kind of client, whether gRPC, gRPC-Web or a browser. The value
+// in the trailers takes precedence, and codes that Envoy attributes to the
+// server mark the span as an error.
 func TestGRPCStatusTags(t *testing.T) {
 	p := NewProvider(testOptions(dialTo("127.0.0.1:1")))
 	defer closeProvider(t, p)
@@ -43,7 +45,9 @@ func TestGRPCStatusTags(t *testing.T) {
 	}
 }
 
-// A client that has left before it got an answer is an error by its tag, as in Envoy, and none that the server has to answer for.
+// TestClientDisconnectIsNotServerFailure verifies that, as in Envoy, a request
+// whose client disconnected before the response gets the "error" tag but not
+// the error status.
 func TestClientDisconnectIsNotServerFailure(t *testing.T) {
 	p := NewProvider(testOptions(dialTo("127.0.0.1:1")))
 	defer closeProvider(t, p)
@@ -55,7 +59,8 @@ func TestClientDisconnectIsNotServerFailure(t *testing.T) {
 	}
 }
 
-// One span whose name a client has filled with bytes that are no text does not cost the others of its batch.
+// TestInvalidUTF8SpanNameIsSanitized verifies that a span name with invalid
+// UTF-8 from a client does not cause the rest of its batch to be lost.
 func TestInvalidUTF8SpanNameIsSanitized(t *testing.T) {
 	addr, recv := serveOTLP(t)
 	p := NewProvider(testOptions(dialTo(addr)))

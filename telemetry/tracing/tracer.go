@@ -17,7 +17,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/format"
 )
 
-// propagation is the header format of a provider.
+// A propagationFormat selects the headers in which a tracing provider
+// propagates trace context.
 type propagationFormat uint8
 
 const (
@@ -27,13 +28,14 @@ const (
 	propagateW3C
 )
 
-// Tracer traces the requests of one HTTP connection manager. It is immutable and may be used by any number of goroutines;
-// nil decides nothing and makes no spans.
+// A Tracer traces the requests of one HTTP connection manager. It is immutable
+// and safe for concurrent use. A nil *Tracer samples no requests and creates no
+// spans.
 type Tracer struct {
 	provider *Provider
-	exporter *sharedExporter // nil: no provider is configured
+	exporter *sharedExporter // nil if no provider is configured
 
-	clientSampling, randomSampling, overallSampling uint64 // out of 10,000
+	clientSampling, randomSampling, overallSampling uint64 // sampling rates out of 10,000
 	requestID                                       RequestIDConfig
 	maxPathLength                                   int
 	operation                                       *format.Format
@@ -42,17 +44,26 @@ type Tracer struct {
 	propagation       propagationFormat
 	noPropagation     bool
 	verbose           bool
-	traceID128Bit     bool // 128-bit trace ids
-	timestampTraceIDs bool // trace ids begin with the time
+	traceID128Bit     bool
+	timestampTraceIDs bool // trace IDs start with a timestamp
 	sharedSpanContext bool
 
-	rootsPerMinute uint32 // 0: any number
+	rootsPerMinute uint32 // 0 means no limit
 }
 
-// Tracer compiles HttpConnectionManager.tracing; nil gives a nil Tracer. The request id configuration is the one of the same
-// connection manager. unhonoured names the fields whose effect is missing. The error names a provider that is not supported,
-// without which the tracer still decides for those behind us, or a field that is wrong. Either is also told to the log. Exporters with equal configuration are one, which ends when no tracer
-// that uses it can be reached any more: a request that outlives its configuration still has its span.
+// Tracer compiles HttpConnectionManager.tracing. id is the request ID
+// configuration of the same connection manager. If c is nil, Tracer returns a
+// nil *Tracer.
+//
+// unsupported describes each setting that has no effect. err names an invalid
+// field or an unsupported provider. If only the provider is at fault, t is
+// still returned: it creates no spans but makes the sampling decision for
+// upstream services. Problems with a provider, and unsupported settings that
+// accompany one, are also logged.
+//
+// Tracers with the same provider configuration share an exporter, which stops
+// after the last of them has been garbage collected. A request that outlives
+// its configuration therefore still exports its span.
 func (p *Provider) Tracer(
 	c *hcmv3.HttpConnectionManager_Tracing, id RequestIDConfig,
 ) (t *Tracer, unsupported []string, err error) {
@@ -64,7 +75,8 @@ func (p *Provider) Tracer(
 		provider: p, requestID: id,
 		clientSampling: toBasisPoints(c.GetClientSampling()), randomSampling: toBasisPoints(c.GetRandomSampling()),
 		overallSampling: toBasisPoints(c.GetOverallSampling()),
-		maxPathLength:   256, noPropagation: c.GetNoContextPropagation(), verbose: c.GetVerbose(), // 256: Envoy's default
+		// Envoy's default path length is 256.
+		maxPathLength: 256, noPropagation: c.GetNoContextPropagation(), verbose: c.GetVerbose(),
 	}
 	if v := c.GetMaxPathTagLength(); v != nil {
 		t.maxPathLength = int(v.GetValue())
@@ -84,12 +96,13 @@ func (p *Provider) Tracer(
 	}
 	named := map[string]bool{}
 	for _, tag := range c.GetCustomTags() {
-		if named[tag.GetTag()] { // the first one counts, as in Envoy
+		if named[tag.GetTag()] { // as in Envoy, the first tag of a name wins
 			continue
 		}
 		named[tag.GetTag()] = true
 		one, err := customtag.Compile([]*tracingv3.CustomTag{tag}, o, report)
-		if err != nil { // a span without a tag is better than none
+		// Skip an invalid tag instead of disabling tracing.
+		if err != nil {
 			report("%v", err)
 		}
 		t.customTags = append(t.customTags, one...)
@@ -121,7 +134,8 @@ func (t *Tracer) setProvider(c *tracev3.Tracing_Http, report func(string, ...any
 			t.propagation = propagateB3AndW3C
 		}
 		t.traceID128Bit, t.timestampTraceIDs = z.GetTraceId_128Bit(), z.GetTimestampTraceIds()
-		t.sharedSpanContext = z.GetSharedSpanContext() == nil || z.GetSharedSpanContext().GetValue() // Envoy's default is true
+		// Envoy's default is true.
+		t.sharedSpanContext = z.GetSharedSpanContext() == nil || z.GetSharedSpanContext().GetValue()
 		if z.GetSplitSpansForRequest() {
 			report("provider %s.split_spans_for_request: ignored; only one span is created per request", c.GetName())
 		}
@@ -146,7 +160,8 @@ func (t *Tracer) setProvider(c *tracev3.Tracing_Http, report func(string, ...any
 	return fmt.Errorf("type %s is not supported; use zipkin or opentelemetry", config.GetTypeUrl())
 }
 
-// percent is in hundredths of a percent; absent is everything.
+// toBasisPoints converts p to hundredths of a percent, from 0 to 10,000. A nil
+// p means 100%.
 func toBasisPoints(p *typev3.Percent) uint64 {
 	if p == nil {
 		return 10000
@@ -154,27 +169,33 @@ func toBasisPoints(p *typev3.Percent) uint64 {
 	return uint64(min(max(p.GetValue(), 0), 100) * 100)
 }
 
-// Decide says whether and why the request is traced, and returns the request id with that written into it. It is called once
-// per request, before filters run, with the id that the request has or was given. Nil headers say nothing of tracing.
+// Decide makes the sampling decision for a request. It returns the request ID,
+// with the decision encoded in it if the tracer is configured to do so, and the
+// decision. Call it once per request, before the filters run, with the
+// request's existing or newly generated ID. h may be nil.
 func (t *Tracer) Decide(h telemetry.Headers, id string) (string, Reason) {
 	if t == nil {
 		return id, NotTraced
 	}
 	if !t.requestID.UseForSampling {
-		// Envoy then leaves sampling to the tracer, and the tracers that there are here have no sampler of their own.
+		// In this case Envoy leaves sampling to the tracer, and the supported
+		// tracers have no sampler.
 		return id, Sampled
 	}
 	n, ok := samplingValue(id)
 	if !ok {
-		return id, NotTraced // an id that gives no number: not ours to decide on, as in Envoy
+		// As in Envoy, a request is not sampled if no number can be derived
+		// from its ID.
+		return id, NotTraced
 	}
 	reason := NotTraced
-	if t.requestID.PackReason { // else an id has none, and the digit is chance
+	if t.requestID.PackReason { // otherwise the digit carries no decision
 		reason = ReasonOf(id)
 	}
 	if reason == NotTraced {
 		switch {
-		case hasHeader(h, "x-client-trace-id") && (t.clientSampling == 10000 || randomID()%10000 < t.clientSampling): // dice of its own, as in Envoy
+		case hasHeader(h, "x-client-trace-id") && (t.clientSampling == 10000 || randomID()%10000 < t.clientSampling):
+			// Client sampling uses an independent random number, as in Envoy.
 			reason = ClientForced
 		case hasHeader(h, "x-envoy-force-trace"):
 			reason = ServiceForced
@@ -186,7 +207,7 @@ func (t *Tracer) Decide(h telemetry.Headers, id string) (string, Reason) {
 	case n >= t.overallSampling:
 		reason = NotTraced
 	case reason == NotTraced:
-		return id, NotTraced // Envoy writes no reason where there is none
+		return id, NotTraced // Envoy leaves the ID unchanged here
 	}
 	if t.requestID.PackReason {
 		id = WithReason(id, reason)
@@ -202,14 +223,17 @@ func hasHeader(h telemetry.Headers, name string) bool {
 	return ok
 }
 
-// Span is the span of one request. The zero Span is none: its methods do nothing.
+// A Span is the span of one request. The zero value represents no span, and its
+// methods do nothing.
 type Span struct {
 	tracer *Tracer
 	ctx    spanContext
 }
 
-// Start begins the span, as a child of what the request's headers name, if they do; nil headers name nothing. What the caller
-// decided about sampling holds; otherwise the reason decides.
+// Start starts the span for a request. If h contains trace context, the span
+// joins that trace; otherwise it starts a new one. h may be nil. A sampling
+// decision in h takes precedence over reason. Start returns the zero Span if no
+// provider is configured.
 func (t *Tracer) Start(h telemetry.Headers, reason Reason) Span {
 	if t == nil || t.exporter == nil {
 		return Span{}
@@ -252,7 +276,9 @@ func (t *Tracer) extractContext(h telemetry.Headers) incomingContext {
 		in := extractB3(h)
 		if _, b3 := h.Get("b3"); !in.hasParent && !b3 && t.propagation == propagateB3AndW3C {
 			b3Decision := in.sampled
-			if in = extractW3C(h); b3Decision != nil { // x-b3-sampled alone decides, and names no parent
+			// An x-b3-sampled header without B3 IDs names no parent, but its
+			// decision still applies.
+			if in = extractW3C(h); b3Decision != nil {
 				in.sampled = b3Decision
 			}
 		}
@@ -271,7 +297,7 @@ func (t *Tracer) newRootContext() spanContext {
 		return spanContext{rootTraceparent: zipkinRootIDs.nextID()}
 	}
 	c := spanContext{traceLow: randomID()}
-	c.id = c.traceLow // as Envoy's Zipkin tracer
+	c.id = c.traceLow // as in Envoy's Zipkin tracer
 	if t.propagation == propagateW3C {
 		c.id = randomID()
 	}
@@ -290,7 +316,8 @@ func (t *Tracer) newRootContext() spanContext {
 	return c
 }
 
-// Inject writes the span into the headers that go upstream, unless the configuration says no_context_propagation.
+// Inject writes the span's trace context to the upstream request headers c,
+// unless no_context_propagation is configured.
 func (s *Span) Inject(c Carrier) {
 	if s.tracer == nil || s.tracer.noPropagation {
 		return
@@ -307,14 +334,17 @@ func (s *Span) Inject(c Carrier) {
 	}
 }
 
-// Sample is the span with another decision, for the headers of a copy of the request.
+// Sample returns a copy of s with the given sampling decision, for injection
+// into the headers of a mirrored request.
 func (s Span) Sample(sampled bool) Span {
 	s.ctx.sampled = sampled
 	return s
 }
 
-// TraceID is the trace's id in hex, for Record.TraceID; empty without a span. OpenTelemetry's has 32 digits even if a Zipkin client has
-// begun the trace, with 16: by fewer of them nobody finds it.
+// TraceID returns the trace ID in hexadecimal, for Record.TraceID. It returns
+// "" for the zero Span. With OpenTelemetry the ID always has 32 digits, even if
+// a Zipkin client started the trace with 16, because the trace cannot be found
+// by the shorter ID.
 func (s *Span) TraceID() string {
 	if s.tracer == nil {
 		return ""
@@ -326,7 +356,8 @@ func (s *Span) TraceID() string {
 	return id
 }
 
-// SpanID is the span's id in hex, for Record.SpanID; empty without a span.
+// SpanID returns the span ID in hexadecimal, for Record.SpanID. It returns ""
+// for the zero Span.
 func (s *Span) SpanID() string {
 	if s.tracer == nil {
 		return ""
@@ -334,11 +365,15 @@ func (s *Span) SpanID() string {
 	return s.ctx.spanID()
 }
 
-// Sampled tells whether Finish will export the span.
+// Sampled reports whether the span is sampled, that is, whether [Span.Finish]
+// will export it.
 func (s *Span) Sampled() bool { return s.tracer != nil && s.ctx.sampled }
 
-// Finish ends the span and queues it for export if it is sampled. operation is the route's decorator operation; empty gives
-// Envoy's name for a request that no route names: the host with Zipkin, "ingress" with OpenTelemetry. A health check has no span.
+// Finish ends the span and queues it for export, unless it is not sampled or r
+// is a health check. operation is the route's decorator operation, which names
+// the span unless tracing.operation overrides it. If the name is empty, Envoy's
+// default is used: the request's host for Zipkin, and "ingress" for
+// OpenTelemetry.
 func (s *Span) Finish(r *telemetry.Record, operation string) {
 	if !s.Sampled() || r.HealthCheck {
 		return
@@ -363,11 +398,14 @@ func (s *Span) Finish(r *telemetry.Record, operation string) {
 	t.exporter.Put(f)
 }
 
-// largeHead is from how many bytes on a head, the request's or the answer's, is not kept for the parts of it that a span shows. Smaller
-// ones, of all the spans that may wait, come to some 12 MiB.
+// largeHeaderBytes is the size of a request or response header block above
+// which a span copies its strings instead of retaining the whole block. Smaller
+// blocks are retained, which costs about 12 MiB at most for all queued spans.
 const largeHeaderBytes = 4 << 10
 
-// own copies the texts that may be parts of a head: all its headers are parts of one string.
+// cloneStrings copies the strings in f that may point into a header block. All
+// headers of a message are substrings of one string, which f would otherwise
+// keep in memory.
 func (f *finishedSpan) cloneStrings() {
 	f.name = strings.Clone(f.name)
 	f.ctx.traceState = strings.Clone(f.ctx.traceState)
@@ -376,18 +414,19 @@ func (f *finishedSpan) cloneStrings() {
 	}
 }
 
-// finished is a span on its way to an exporter.
+// A finishedSpan is a completed span that is waiting to be exported.
 type finishedSpan struct {
 	ctx      spanContext
 	name     string
 	start    time.Time
 	duration time.Duration
 	tags     []spanTag
-	failed   bool // the status of an OpenTelemetry span: see tag.fails
+	failed   bool // OpenTelemetry error status
 	events   []spanEvent
 }
 
-// size is the length of the text in it.
+// size returns the total length in bytes of the span's name, trace state and
+// tags.
 func (f finishedSpan) size() int {
 	n := len(f.name) + len(f.ctx.traceState)
 	for i := range f.tags {
@@ -396,7 +435,8 @@ func (f finishedSpan) size() int {
 	return n
 }
 
-// localEndpoint is how Zipkin names us.
+// A zipkinEndpoint identifies this proxy in the localEndpoint field of Zipkin
+// spans.
 type zipkinEndpoint struct {
 	service string
 	addr    netip.Addr

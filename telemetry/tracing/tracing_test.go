@@ -32,14 +32,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/format"
 )
 
-// headers is a Carrier.
+// headerMap implements Carrier and telemetry.Headers.
 type headerMap map[string]string
 
 func (h headerMap) Get(name string) (string, bool) { v, ok := h[name]; return v, ok }
 func (h headerMap) Set(name Header, value string)  { h[name.String()] = value }
 func (h headerMap) Del(name Header)                { delete(h, name.String()) }
 
-const testRequestID = "00000001-0b1c-4f3a-8f7e-1c2b3a4d5e6f" // stands for the number 1 of 10,000
+const testRequestID = "00000001-0b1c-4f3a-8f7e-1c2b3a4d5e6f" // has the sampling value 1 of 10,000
 
 func dialTo(addr string) func(string) (Dialer, error) {
 	return func(cluster string) (Dialer, error) {
@@ -81,7 +81,7 @@ func newTracer(t *testing.T, p *Provider, src string) *Tracer {
 
 const sampleAllJSON = `"client_sampling":{"value":100},"random_sampling":{"value":100},"overall_sampling":{"value":100}`
 
-// istioTags are custom tags of each kind, as istiod sends them.
+// istioCustomTagsJSON contains a custom tag of each kind, as istiod sends them.
 const istioCustomTagsJSON = `,"custom_tags":[
  {"tag":"istio.canonical_revision","literal":{"value":"latest"}},
  {"tag":"istio.source_workload","value":"%FILTER_STATE(downstream_peer_obj:FIELD:workload)%"},
@@ -131,7 +131,8 @@ func sampleRecord() *telemetry.Record {
 	}
 }
 
-// hops is what a span says of where the time of record went: when each part ended, and how long it took.
+// wantPhaseEvents lists the span events expected for sampleRecord. Each has the
+// name of a phase, its end time and its duration.
 const wantPhaseEvents = "tunnel_wait 0s 250µs|policy 15µs 5µs|pool_wait 20µs 0s|connect 2ms 1.98ms|first_byte 12ms " +
 	"10ms|body 14ms 2ms"
 
@@ -163,7 +164,8 @@ func compareTags(t *testing.T, got, want map[string]string) {
 	}
 }
 
-// zipkinServer takes spans over real HTTP with Zipkin's own model.
+// A zipkinServer is an HTTP server that decodes the spans that it receives with
+// zipkin-go's model.
 type zipkinServer struct {
 	*httptest.Server
 	mu             sync.Mutex
@@ -196,7 +198,9 @@ func closeProvider(t *testing.T, p *Provider) {
 	p.Close(ctx)
 }
 
-// A request with a B3 parent: one SERVER span with all tags, at the path and with the Host that the configuration says.
+// TestZipkinExport verifies that a request with a B3 parent produces one SERVER
+// span with all tags, and that the span is posted with the configured path and
+// Host header.
 func TestZipkinExport(t *testing.T) {
 	z := startZipkin(t)
 	p := NewProvider(testOptions(dialTo(z.Listener.Addr().String())))
@@ -206,7 +210,7 @@ func TestZipkinExport(t *testing.T) {
 		"x-b3-traceid": "463ac35c9f6413ad48485a3953bb6124", "x-b3-spanid": "a2fb4a1d1a96d312",
 		"x-b3-sampled": "1", "b3": "",
 	}
-	span := tr.Start(in, NotTraced) // the caller's decision holds
+	span := tr.Start(in, NotTraced) // the caller's decision takes precedence
 	out := headerMap{}
 	span.Inject(out)
 	if out["x-b3-traceid"] != "463ac35c9f6413ad48485a3953bb6124" || out["x-b3-parentspanid"] != "a2fb4a1d1a96d312" ||
@@ -258,7 +262,9 @@ func TestZipkinExport(t *testing.T) {
 	}
 }
 
-// collector_service, as istiod sends it since 1.29: full URI, headers, a path of its own; and a Host that is no cluster name.
+// TestZipkinCollectorService covers collector_service, which istiod has sent
+// since 1.29, with a full URI, headers and a custom path. It also checks that
+// the default Host header is a host name instead of the cluster's name.
 func TestZipkinCollectorService(t *testing.T) {
 	z := startZipkin(t)
 	p := NewProvider(testOptions(dialTo(z.Listener.Addr().String())))
@@ -315,7 +321,7 @@ func checkOTLPRequest(t *testing.T, req *coltracepb.ExportTraceServiceRequest, o
 	tags := map[string]string{}
 	for _, a := range s.Attributes {
 		if tags[a.Key] = a.Value.GetStringValue(); a.Key == "code" {
-			tags[a.Key] = fmt.Sprint(a.Value.GetIntValue()) // asked for as a number
+			tags[a.Key] = fmt.Sprint(a.Value.GetIntValue()) // configured with value_type INT
 		}
 	}
 	compareTags(t, tags, wantTags)
@@ -356,7 +362,7 @@ func traceChildAndRootSpans(t *testing.T, tr *Tracer) headerMap {
 	return out
 }
 
-// serveOTLP starts a collector that takes spans over gRPC until the test ends.
+// serveOTLP starts an OTLP/gRPC collector that runs until the test ends.
 func serveOTLP(t *testing.T) (addr string, s *otlpServer) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -388,7 +394,9 @@ func (s *otlpServer) Export(
 	return &coltracepb.ExportTraceServiceResponse{}, nil
 }
 
-// Spans over real gRPC, with limits in the environment that are for applications.
+// TestOTLPExportOverGRPC exports spans to a real gRPC server. It also checks
+// that OpenTelemetry limits in the environment, which are meant for
+// applications, have no effect.
 func TestOTLPExportOverGRPC(t *testing.T) {
 	t.Setenv("OTEL_SPAN_ATTRIBUTE_COUNT_LIMIT", "3")
 	addr, recv := serveOTLP(t)
@@ -410,7 +418,7 @@ func TestOTLPExportOverGRPC(t *testing.T) {
 	checkOTLPRequest(t, <-recv.requests, out)
 }
 
-// Spans over real HTTP.
+// TestOTLPExportOverHTTP exports spans to a real HTTP server.
 func TestOTLPExportOverHTTP(t *testing.T) {
 	got := make(chan *coltracepb.ExportTraceServiceRequest, 4)
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -438,9 +446,12 @@ func TestOTLPExportOverHTTP(t *testing.T) {
 	checkOTLPRequest(t, <-got, out)
 }
 
-// A collector that does not answer costs spans, counted, and no time; one that refuses is counted as failed.
+// TestFailingCollectorDoesNotBlock verifies that an unresponsive collector does
+// not delay requests, and that the lost spans are counted. Spans for which a
+// collector returns an error are counted as failed.
 func TestFailingCollectorDoesNotBlock(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0") // accepts by the kernel and never answers
+	// The kernel accepts connections to l, but nothing ever responds.
+	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -482,7 +493,8 @@ func TestFailingCollectorDoesNotBlock(t *testing.T) {
 	}
 }
 
-// What istiod sends by default: a decision, no span, no header.
+// TestNoProviderOnlyMarksRequestID verifies that istiod's default configuration
+// makes a sampling decision but creates no span and adds no header.
 func TestNoProviderOnlyMarksRequestID(t *testing.T) {
 	p := NewProvider(Options{})
 	tr := newTracer(t, p, `{`+sampleAllJSON+`}`)
@@ -503,7 +515,8 @@ func TestNoProviderOnlyMarksRequestID(t *testing.T) {
 	}
 }
 
-// What is not supported is an error or a report, by name.
+// TestUnsupportedConfigIsRejectedOrReported verifies that each unsupported
+// setting is named in an error or a report.
 func TestUnsupportedConfigIsRejectedOrReported(t *testing.T) {
 	p := NewProvider(testOptions(dialTo("127.0.0.1:1")))
 	defer closeProvider(t, p)
@@ -527,7 +540,8 @@ func TestUnsupportedConfigIsRejectedOrReported(t *testing.T) {
 			t.Errorf("error %v, want %q in it", err, c.want)
 		}
 	}
-	// Those behind us go by the request id, whoever takes our spans.
+	// Upstream services rely on the request ID, so it is marked even if the
+	// provider is not supported.
 	datadog, _, _ := p.Tracer(parseTracing(t, `{"provider":{"name":"envoy.tracers.datadog"}}`), DefaultRequestID)
 	marked, reason := datadog.Decide(headerMap{}, testRequestID)
 	if s := datadog.Start(headerMap{}, reason); ReasonOf(marked) != Sampled || s.Sampled() {
@@ -550,7 +564,9 @@ func TestUnsupportedConfigIsRejectedOrReported(t *testing.T) {
 	}
 }
 
-// Tracers with one configuration share an exporter; it ends when nobody can reach the last of them, and sends what it has.
+// TestExportersAreShared verifies that tracers with the same configuration
+// share an exporter, which sends its remaining spans and stops once the last
+// tracer is unreachable.
 func TestExportersAreShared(t *testing.T) {
 	z := startZipkin(t)
 	p := NewProvider(testOptions(dialTo(z.Listener.Addr().String())))
@@ -565,7 +581,7 @@ func TestExportersAreShared(t *testing.T) {
 			t.Error("not shared")
 		}
 		s := b.Start(headerMap{}, Sampled)
-		runtime.GC() // a configuration that is gone, and a request that is not
+		runtime.GC() // the request outlives its configuration
 		s.Finish(sampleRecord(), "op")
 	}()
 	for deadline := time.Now().Add(time.Minute); exporters() > 0; time.Sleep(time.Millisecond) {
@@ -579,7 +595,8 @@ func TestExportersAreShared(t *testing.T) {
 	}
 }
 
-// The tracing blocks of a real istiod compile without anything left unhonoured.
+// TestIstiodConfigIsFullySupported verifies that the tracing configuration from
+// a real istiod compiles without any unsupported settings.
 func TestIstiodConfigIsFullySupported(t *testing.T) {
 	b, err := os.ReadFile("testdata/istiod.json")
 	if err != nil {

@@ -9,8 +9,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/delivery"
 )
 
-// refused tells the log of tracing that is configured and does not happen, or not as configured. Many services have one configuration:
-// what was said is not said again for a while.
+// warnUnsupported logs a warning that the tracing provider c is disabled or
+// only partly supported. Many services share one configuration, so the same
+// warning is logged at most once per [delivery.Quiet].
 func (p *Provider) warnUnsupported(c *tracev3.Tracing_Http, message, reason string) {
 	cluster := collectorCluster(c.GetTypedConfig())
 	key := c.GetName() + "\n" + cluster + "\n" + reason
@@ -31,7 +32,9 @@ func (p *Provider) warnUnsupported(c *tracev3.Tracing_Http, message, reason stri
 	}
 }
 
-// collectorCluster is the cluster that a provider sends to, be the provider supported or not; "" if none is named.
+// collectorCluster returns the cluster to which a tracing provider sends spans,
+// even if the provider is not supported. It returns "" if config names no
+// cluster.
 func collectorCluster(config *anypb.Any) string {
 	m, err := config.UnmarshalNew()
 	if err != nil {

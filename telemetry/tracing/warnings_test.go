@@ -9,7 +9,8 @@ import (
 	"testing"
 )
 
-// lines is a log without times.
+// A logBuffer collects log output without timestamps. It is safe for concurrent
+// use.
 type logBuffer struct {
 	mu sync.Mutex
 	bytes.Buffer
@@ -38,7 +39,8 @@ func (l *logBuffer) drain() string {
 	return text
 }
 
-// Who sends where, and what is wrong, is in the line.
+// TestLogNamesProviderAndCluster verifies that each tracing warning names the
+// provider, the collector's cluster and the error.
 func TestLogNamesProviderAndCluster(t *testing.T) {
 	log := &logBuffer{}
 	z := startZipkin(t)
@@ -58,7 +60,7 @@ func TestLogNamesProviderAndCluster(t *testing.T) {
 	datadog := parseTracing(t,
 		`{"provider":{"name":"envoy.tracers.datadog","typed_config":{"@type":"type.googleapis.com/envoy.config.trace.v3.DatadogConfig",
 		"collector_cluster":"outbound|8126||agent.obs.svc.cluster.local"}}}`)
-	for range 400 { // services
+	for range 400 { // simulate 400 services
 		if _, _, err := p.Tracer(datadog, DefaultRequestID); err == nil {
 			t.Fatal("Datadog is supported")
 		}

@@ -10,17 +10,19 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/httpservice"
 )
 
-// zipkinExporter posts spans in the JSON of Zipkin's API v2.
+// A zipkinExporter posts spans to a collector in the JSON format of Zipkin's
+// API v2.
 type zipkinExporter struct {
 	collector         *httpservice.Client
-	localEndpointJSON []byte // localEndpoint in JSON; empty if there is nothing to say of it
+	localEndpointJSON []byte // empty if the endpoint has no fields
 }
 
 func newZipkinExporter(config *tracev3.ZipkinConfig, o *Options) (*exporter, error) {
 	if s := config.GetCollectorService(); s == nil {
 		switch v := config.GetCollectorEndpointVersion(); v {
 		case tracev3.ZipkinConfig_HTTP_JSON, tracev3.ZipkinConfig_DEPRECATED_AND_UNAVAILABLE_DO_NOT_USE:
-			// The zero value was API v1, which is gone; what collectors take today is v2 JSON.
+			// The zero value meant API v1, which no longer exists. Current
+			// collectors accept v2 JSON.
 		default:
 			return nil, fmt.Errorf("collector_endpoint_version %v is not supported; use HTTP_JSON", v)
 		}

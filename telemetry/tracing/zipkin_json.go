@@ -7,10 +7,13 @@ import (
 	"time"
 )
 
-// The JSON of Zipkin's API v2, as zipkin-go writes it. The library itself is only used by tests, which compare this file's output with its own: it
-// marshals each span several times over, by reflection, and at one span in a hundred requests that was a tenth of what the proxy's requests cost.
+// This file encodes spans in the JSON format of Zipkin's API v2, as zipkin-go
+// does. That library is used only in tests, which compare the two outputs. It
+// marshals each span several times using reflection, which at 1% sampling was a
+// tenth of the proxy's cost per request.
 
-// json is the endpoint's JSON; empty if there is nothing to say of it.
+// encodeJSON returns l as a Zipkin JSON endpoint object, or nil if l has
+// neither a service name nor an address.
 func (l zipkinEndpoint) encodeJSON() (out []byte) {
 	field := func(name, value string) {
 		if value != "" {
@@ -30,7 +33,8 @@ func (l zipkinEndpoint) encodeJSON() (out []byte) {
 	return out
 }
 
-// roomFor is the length of a span's JSON, or more; less if there is much to escape.
+// estimateSize returns the buffer size to reserve for the JSON of f. It is an
+// upper bound unless many characters need escaping.
 func (z *zipkinExporter) estimateSize(f *finishedSpan) int {
 	return 300 + len(z.localEndpointJSON) + f.size() + 6*len(f.tags) + 80*len(f.events)
 }
@@ -38,12 +42,14 @@ func (z *zipkinExporter) estimateSize(f *finishedSpan) int {
 func (z *zipkinExporter) appendSpan(out []byte, f *finishedSpan) []byte {
 	micros := func(t time.Time) int64 { return t.Round(time.Microsecond).UnixNano() / 1000 }
 	out = append(out, '{')
-	timed := f.start.Unix() > 0 // else a time that Zipkin cannot take, which would cost the whole batch
+	// Zipkin cannot accept an earlier time and would reject the whole batch.
+	timed := f.start.Unix() > 0
 	if timed {
 		out = append(strconv.AppendInt(append(out, `"timestamp":`...), micros(f.start), 10), ',')
 	}
 	out = append(out, `"duration":`...)
-	out = strconv.AppendInt(out, int64(max(f.duration, time.Microsecond)+time.Microsecond/2)/1000, 10) // Zipkin takes zero for "not finished"
+	// Zipkin treats zero as "not finished".
+	out = strconv.AppendInt(out, int64(max(f.duration, time.Microsecond)+time.Microsecond/2)/1000, 10)
 	out = append(append(out, `,"traceId":"`...), f.ctx.traceID()...)
 	out = append(append(out, `","id":"`...), f.ctx.spanID()...)
 	out = append(out, '"')
@@ -84,7 +90,8 @@ func (z *zipkinExporter) appendSpan(out []byte, f *finishedSpan) []byte {
 	return append(out, '}')
 }
 
-// plain are the bytes that stand for themselves in a string of encoding/json.
+// jsonSafeBytes is true for each byte that encoding/json writes to a string
+// without escaping it.
 var jsonSafeBytes = func() (t [256]bool) {
 	for c := ' '; c <= '~'; c++ {
 		t[c] = !strings.ContainsRune(`"\<>&`, c)
@@ -92,11 +99,12 @@ var jsonSafeBytes = func() (t [256]bool) {
 	return t
 }()
 
-// appendString writes a JSON string as encoding/json does.
+// appendJSONString appends s to out as a quoted JSON string, escaped as
+// encoding/json does.
 func appendJSONString(out []byte, s string) []byte {
 	for i := range len(s) {
 		if !jsonSafeBytes[s[i]] {
-			b, _ := json.Marshal(s) // a string does not fail
+			b, _ := json.Marshal(s) // marshaling a string never fails
 			return append(out, b...)
 		}
 	}

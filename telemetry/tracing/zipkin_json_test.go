@@ -12,7 +12,8 @@ import (
 	"github.com/openzipkin/zipkin-go/reporter"
 )
 
-// Spans look as zipkin-go writes them.
+// TestZipkinJSONMatchesLibrary verifies that spans are encoded as zipkin-go
+// encodes them.
 func TestZipkinJSONMatchesLibrary(t *testing.T) {
 	start := time.Date(2026, 11, 28, 12, 0, 0, 123456789, time.UTC)
 	four, six := zipkinEndpoint{"Waypoint.Default", netip.MustParseAddr("10.0.0.1")},
@@ -72,7 +73,7 @@ func pooledRootContext() spanContext {
 	return c
 }
 
-// zipkinModel is a span as zipkin-go has it.
+// toZipkinModel converts f to zipkin-go's span model.
 func toZipkinModel(local zipkinEndpoint, f *finishedSpan) *model.SpanModel {
 	s := &model.SpanModel{
 		SpanContext: model.SpanContext{

@@ -7,17 +7,20 @@ import (
 	"strings"
 )
 
-// localOnly refuses requests that come from another machine, or on behalf of another site. Only the address of the socket counts for the first: a header such
-// as X-Forwarded-For is the client's to write.
+// localOnly wraps next to reject requests from other machines or on behalf of
+// other sites. It identifies the machine only by the socket address, because
+// the client controls headers such as X-Forwarded-For.
 //
-// A browser on this machine, or on one with a port-forward, is local, too, and the pages that it shows are anybody's. Such a page may ask under a name of its own
-// that it has made to lead here (DNS rebinding), which Host tells, or openly, which Origin tells.
+// A browser on this machine, or behind a port-forward, is also local, and it
+// may display any site. Such a site can send requests under its own host name,
+// resolved to this address (DNS rebinding), which the Host check detects. It
+// can also send cross-origin requests, which the Origin check detects.
 func localOnly(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
 		case !isFromLoopback(r):
 			http.Error(w, "Only requests from localhost are allowed", http.StatusForbidden)
-		case r.Host != "" && !isLoopbackHost(r.Host): // HTTP/1.0 may leave it out, and no browser does
+		case r.Host != "" && !isLoopbackHost(r.Host): // HTTP/1.0 may omit Host; browsers never do
 			http.Error(w, "The Host header must be localhost or a loopback address", http.StatusForbidden)
 		case !isSameOrigin(r):
 			http.Error(w, "Cross-site requests are not allowed", http.StatusForbidden)
@@ -32,7 +35,8 @@ func isFromLoopback(r *http.Request) bool {
 	return err == nil && a.Addr().Unmap().IsLoopback()
 }
 
-// isLoopback reads a Host header: localhost or a loopback address, with or without a port.
+// isLoopbackHost reports whether the Host header value host is localhost or a
+// loopback address, with or without a port.
 func isLoopbackHost(host string) bool {
 	u := url.URL{Host: host}
 	name := u.Hostname()
@@ -43,7 +47,8 @@ func isLoopbackHost(host string) bool {
 	return err == nil && a.Unmap().IsLoopback()
 }
 
-// ownOrigin tells that no page asks, or one that came from here.
+// isSameOrigin reports whether r has no Origin header, or an Origin that
+// matches its Host.
 func isSameOrigin(r *http.Request) bool {
 	origins := r.Header["Origin"]
 	if len(origins) == 0 {
@@ -53,7 +58,7 @@ func isSameOrigin(r *http.Request) bool {
 	return err == nil && len(origins) == 1 && u.Host != "" && u.Host == r.Host
 }
 
-// postOnly refuses other methods.
+// postOnly wraps next to respond with 405 to all methods except POST.
 func postOnly(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodPost {
@@ -65,8 +70,9 @@ func postOnly(next http.Handler) http.Handler {
 	})
 }
 
-// sameOrigin refuses what a browser changes on behalf of another site's page (a form that posts to a forwarded port). Clients that
-// are no browsers send neither Sec-Fetch-Site nor Origin and pass.
+// rejectCrossOrigin wraps next to reject state-changing requests that a browser
+// sends for another site, such as a form that posts to a forwarded port. Other
+// clients send neither Sec-Fetch-Site nor Origin, and are allowed.
 func rejectCrossOrigin(next http.Handler) http.Handler {
 	return http.NewCrossOriginProtection().Handler(next)
 }

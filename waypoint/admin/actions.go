@@ -4,14 +4,18 @@ import (
 	"net/http"
 )
 
-// drainListeners starts the drain. Envoy without ?graceful closes listeners at once and cuts nothing; here both forms drain, since
-// closing the port first would only lose what is on its way. ?inboundonly is everything: a waypoint has no other direction.
+// serveDrainListeners starts draining. Without ?graceful, Envoy closes its
+// listeners immediately but leaves connections open. gowaypoint drains in both
+// cases, because closing the port first would only lose connections that are
+// already arriving. ?inboundonly has no effect, because all of a waypoint's
+// traffic is inbound.
 func (s *Server) serveDrainListeners(w http.ResponseWriter, r *http.Request) {
 	writeOK(w)
 	s.sources.StartDrain(r.URL.Query().Has("skip_exit"))
 }
 
-// quit ends the process, with a line in the log that says on which port it was asked to.
+// quitHandler returns a handler that logs logMessage, which identifies the port
+// that received the request, and terminates the process.
 func (s *Server) quitHandler(logMessage string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		writeOK(w)
@@ -20,7 +24,9 @@ func (s *Server) quitHandler(logMessage string) http.HandlerFunc {
 	}
 }
 
-// healthcheck changes the state that /ready and /server_info show. Like in Istio's agent, the pod's readiness (15021) does not follow.
+// healthcheckHandler returns a handler that makes /ready and /server_info
+// report DRAINING, or undoes that if passes is true. As with Istio's agent, the
+// pod's readiness on port 15021 is not affected.
 func (s *Server) healthcheckHandler(passes bool) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		s.unhealthy.Store(!passes)
@@ -28,7 +34,8 @@ func (s *Server) healthcheckHandler(passes bool) http.HandlerFunc {
 	}
 }
 
-// reopenLogs is what logrotate's postrotate script asks for. Standard output needs none of it.
+// serveReopenLogs reopens the access log files, typically for logrotate's
+// postrotate script. Logs on standard output do not need it.
 func (s *Server) serveReopenLogs(w http.ResponseWriter, _ *http.Request) {
 	if err := s.sources.ReopenLogs(); err != nil {
 		s.log.Warn("failed to reopen some access logs", "error", err)

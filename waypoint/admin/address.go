@@ -8,8 +8,9 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 )
 
-// parseAddress turns an address as it is displayed into a proto: "10.0.0.1:80", "[::1]:80", "envoy://listener/endpoint-id"; anything
-// else is taken for the path of a pipe.
+// parseAddress converts a displayed address, such as "10.0.0.1:80", "[::1]:80"
+// or "envoy://listener/endpoint-id", to its protobuf form. Any other string is
+// treated as the path of a pipe.
 func parseAddress(display string) *corev3.Address {
 	if internal, ok := strings.CutPrefix(display, "envoy://"); ok {
 		listener, id, _ := strings.Cut(internal, "/")

@@ -9,7 +9,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// agentMetrics is what pilot-agent says of itself on 15020; the registry adds the prefix istio_agent_.
+// agentMetrics returns the metrics that pilot-agent exports about itself on
+// port 15020. The registry adds the prefix istio_agent_.
 func (s *Server) agentMetrics() []promfunc.Metric {
 	xds := func(of func(xdsclient.Status) uint64) func() uint64 {
 		return func() uint64 { return of(s.sources.XDS().Status()) }
@@ -43,7 +44,8 @@ func (s *Server) agentMetrics() []promfunc.Metric {
 	}
 }
 
-// certificateExpiry shows when the first certificate of each secret ends.
+// collectCertExpiry calls emit with the seconds until the earliest certificate
+// expiry of each secret.
 func (s *Server) collectCertExpiry(emit promfunc.EmitFunc) {
 	for _, sec := range s.sources.Secrets().Secrets() {
 		if end, ok := sec.Expiry(); ok {
@@ -52,8 +54,11 @@ func (s *Server) collectCertExpiry(emit promfunc.EmitFunc) {
 	}
 }
 
-// CertificateRequests returns what counts requests to the CA, which come one after the other, by the names that pilot-agent has for them:
-// num_outgoing_requests, num_failed_outgoing_requests, num_outgoing_retries, and outgoing_latency, the sum of their milliseconds.
+// NewCSRObserver registers pilot-agent's CA request metrics with agent, and
+// returns a function that records one request. The function must not be called
+// concurrently. The metrics are num_outgoing_requests,
+// num_failed_outgoing_requests, num_outgoing_retries, and outgoing_latency,
+// which is the total latency in milliseconds.
 func NewCSRObserver(agent prometheus.Registerer) func(latency time.Duration, err error) {
 	counter := func(name, help string) prometheus.Counter {
 		c := prometheus.NewCounter(prometheus.CounterOpts{

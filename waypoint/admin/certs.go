@@ -9,8 +9,9 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// certsPage answers /certs: envoy.admin.v3.Certificates with an entry per secret. (Envoy has one per TLS context, with chain and
-// roots together; here several contexts share a secret.)
+// serveCerts serves /certs as an envoy.admin.v3.Certificates message with one
+// entry per secret. Envoy has one entry per TLS context, with the chain and
+// roots together, but in gowaypoint several contexts share a secret.
 func (s *Server) serveCerts(w http.ResponseWriter, _ *http.Request) {
 	out := &adminv3.Certificates{}
 	for _, sec := range s.sources.Secrets().Secrets() {
@@ -28,7 +29,8 @@ func certificateDetails(name string, certs []*x509.Certificate) []*adminv3.Certi
 	var out []*adminv3.CertificateDetails
 	for _, c := range certs {
 		d := &adminv3.CertificateDetails{
-			// Envoy writes the file here, or "<inline>"; the secret's name says more.
+			// Envoy reports the file path or "<inline>" here. The secret's name
+			// is more useful.
 			Path: name, SerialNumber: c.SerialNumber.Text(16),
 			ValidFrom: timestamppb.New(c.NotBefore), ExpirationTime: timestamppb.New(c.NotAfter),
 		}

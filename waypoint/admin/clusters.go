@@ -17,7 +17,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-// clustersPage answers /clusters: lines of <cluster>::<endpoint>::<what>::<value>, or envoy.admin.v3.Clusters with ?format=json.
+// serveClusters serves /clusters as lines of the form
+// <cluster>::<endpoint>::<name>::<value>, or with ?format=json as an
+// envoy.admin.v3.Clusters message.
 func (s *Server) serveClusters(w http.ResponseWriter, r *http.Request) {
 	all := s.sources.Clusters().All()
 	if r.URL.Query().Get("format") == "json" {
@@ -29,10 +31,11 @@ func (s *Server) serveClusters(w http.ResponseWriter, r *http.Request) {
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		writeCluster(b, all[name])
 	}
-	_ = b.Flush() // fails only if the client has gone
+	_ = b.Flush() // fails only if the client disconnected
 }
 
-// hostStats are the figures of an endpoint, in the alphabetical order in which Envoy prints them.
+// hostStats returns the statistics of the endpoint h, in the alphabetical order
+// in which Envoy prints them.
 func hostStats(h *cluster.Host) []*adminv3.SimpleMetric {
 	return []*adminv3.SimpleMetric{
 		{Name: "cx_active", Value: clampToUint64(h.Stats.ConnectActive.Load()), Type: adminv3.SimpleMetric_GAUGE},
@@ -59,7 +62,7 @@ func writeCluster(w *bufio.Writer, c *cluster.Cluster) {
 	line("default_priority::max_retries", l.MaxRetries)
 	line("added_via_api", true)
 	if cfg.ConfigErr != nil {
-		line("refused", cfg.ConfigErr) // ours: Envoy has no such state
+		line("refused", cfg.ConfigErr) // Envoy has no such state
 	}
 	for _, h := range c.Hosts() {
 		e := h.Endpoint()
@@ -85,7 +88,8 @@ func writeCluster(w *bufio.Writer, c *cluster.Cluster) {
 
 const healthyFlag = "healthy"
 
-// edsHealth has Envoy's words for what istiod says of an endpoint that is not healthy.
+// edsHealthNames maps each non-healthy EDS state to Envoy's health flag and
+// health status.
 var edsHealthNames = map[compiled.Health]struct {
 	flag   string
 	status corev3.HealthStatus
@@ -95,7 +99,9 @@ var edsHealthNames = map[compiled.Health]struct {
 	compiled.Degraded:  {"/degraded_eds_health", corev3.HealthStatus_DEGRADED},
 }
 
-// healthFlags says in Envoy's words why an endpoint is not used. A silent one is like one whose health checks get no answer in time.
+// healthFlags returns Envoy's health flags for h, or "healthy" if there are
+// none. An unresponsive endpoint is shown as if its active health checks had
+// timed out.
 func healthFlags(h *cluster.Host) string {
 	flags := ""
 	if h.Liveness() != cluster.Responsive {

@@ -11,12 +11,12 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// configDumpPage answers /config_dump. Its parameters are Envoy's:
+// serveConfigDump serves /config_dump. It supports Envoy's query parameters:
 //
-//	mask=a,b        only these fields; sections that do not have all of them are left out
-//	resource=field  the elements of this repeated field, instead of sections; mask then applies to each of them
-//	include_eds     (its mere presence) the endpoints as well
-//	name_regex=re   only resources whose name matches as a whole
+//	mask=a,b        return only these fields, from the sections that have all of them
+//	resource=field  return the elements of this repeated field; mask then applies to each element
+//	include_eds     include endpoints, regardless of the parameter's value
+//	name_regex=re   return only resources whose whole name matches
 func (s *Server) serveConfigDump(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	names, err := regexp.Compile(`^(?:` + cmp.Or(q.Get("name_regex"), "(?s).*") + `)$`)
@@ -45,16 +45,17 @@ func (s *Server) serveConfigDump(w http.ResponseWriter, r *http.Request) {
 	if err := writeDump(b, configs); err != nil {
 		s.log.Error("config_dump is incomplete", "error", err)
 	}
-	_ = b.Flush() // fails only if the client has gone
+	_ = b.Flush() // fails only if the client disconnected
 }
 
-// dumpError is an answer other than 200.
+// A dumpError is an error response of /config_dump.
 type dumpError struct {
 	status  int
 	message string
 }
 
-// masked keeps the sections that have every path of the mask, and of these what the mask names.
+// applyMask returns the sections that have every path of the field mask text,
+// trimmed to those paths.
 func applyMask(sections []dumpSection, text string) ([]proto.Message, *dumpError) {
 	m := parseMask(text)
 	var kept []proto.Message
@@ -73,7 +74,9 @@ func applyMask(sections []dumpSection, text string) ([]proto.Message, *dumpError
 	return kept, nil
 }
 
-// elements returns the elements of the repeated field, from the first section that has it.
+// selectElements returns the elements of the named repeated field from the
+// first section that has it. If mask is not empty, each element is trimmed to
+// it.
 func selectElements(sections []dumpSection, field, mask string) ([]proto.Message, *dumpError) {
 	has := func(sec dumpSection) bool { return sec.descriptor.Fields().ByName(protoreflect.Name(field)) != nil }
 	i := slices.IndexFunc(sections, has)

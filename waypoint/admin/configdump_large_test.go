@@ -17,7 +17,9 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
-// A listener that is written chain by chain reads as one that is written as a whole, and shows no key.
+// TestDumpStreamsLargeListener verifies that a listener written one chain at a
+// time has the same JSON as when it is marshaled in one step, and that its
+// private key is redacted.
 func TestDumpStreamsLargeListener(t *testing.T) {
 	const key = "a private key"
 	l := &listenerv3.Listener{
@@ -83,7 +85,8 @@ func packAny(t *testing.T, m proto.Message) *anypb.Any {
 	return a
 }
 
-// How much memory it takes to write the listener of so many services.
+// BenchmarkDumpLargeListener measures the memory needed to dump the listener
+// for various numbers of Services.
 func BenchmarkDumpLargeListener(b *testing.B) {
 	for _, n := range []int{100, 1000, 10000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
@@ -114,7 +117,9 @@ type discardWriter struct{}
 
 func (*discardWriter) Write(b []byte) (int, error) { return len(b), nil }
 
-// An extension of more than a megabyte, such as the routes of a very large service, does not end the dump.
+// TestDumpHandlesLargeExtension verifies that an extension of more than a
+// megabyte, such as the routes of a very large Service, does not truncate the
+// dump.
 func TestDumpHandlesLargeExtension(t *testing.T) {
 	name := strings.Repeat("s", maxWholeDecodeBytes+1)
 	l := &listenerv3.Listener{Name: "main_internal",

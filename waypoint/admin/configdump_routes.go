@@ -12,8 +12,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// routeSection lists the routes that came by RDS, and under static_route_configs those that stand in the listeners: for Envoy they
-// are static, and a waypoint has hardly any other. There is one per HTTP connection manager, so names repeat.
+// routeSection builds the routes section of the config dump. Routes that are
+// inline in listeners are listed under static_route_configs, as in Envoy;
+// nearly all of a waypoint's routes are inline. There is one entry per HTTP
+// connection manager, so names can repeat.
 func (s *Server) routeSection(names nameFilter) proto.Message {
 	d := &adminv3.RoutesConfigDump{}
 	for _, e := range s.sources.XDS().Snapshot(xdsclient.TypeListener).Entries {
@@ -37,7 +39,8 @@ func (s *Server) routeSection(names nameFilter) proto.Message {
 	return d
 }
 
-// inlineRoutes finds the route configurations in a listener's HTTP connection managers, in the order of the chains.
+// inlineRoutes returns the inline route configurations of the listener l that
+// match names, in filter chain order.
 func inlineRoutes(l *listenerv3.Listener, names nameFilter) []*anypb.Any {
 	var out []*anypb.Any
 	for _, chain := range append(slices.Clip(l.GetFilterChains()), l.GetDefaultFilterChain()) {
@@ -49,7 +52,8 @@ func inlineRoutes(l *listenerv3.Listener, names nameFilter) []*anypb.Any {
 			if !names(m.GetRouteConfig().GetName()) {
 				continue
 			}
-			if a, err := anypb.New(m.GetRouteConfig()); err == nil { // it was decoded a moment ago
+			// Cannot fail for a decoded message.
+			if a, err := anypb.New(m.GetRouteConfig()); err == nil {
 				out = append(out, a)
 			}
 		}

@@ -16,17 +16,20 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// keep tells whether a resource of that name is wanted (name_regex).
+// A nameFilter reports whether the resource with the given name should be
+// included in the config dump (name_regex).
 type nameFilter func(name string) bool
 
-// section is a part of the dump that is built when it is wanted: that of the clusters alone takes half a second for ten thousand.
+// A dumpSection is one section of the config dump. It is built on demand,
+// because the section for 10,000 clusters takes half a second.
 type dumpSection struct {
 	descriptor protoreflect.MessageDescriptor
 	build      func() proto.Message
 }
 
-// sections lists every section of the dump, in Envoy's order. Each is there whether it has anything in it or not: istioctl fails on
-// one that is missing.
+// dumpSections returns the sections of the config dump in Envoy's order. It
+// includes empty sections, because istioctl fails if one is missing. The
+// endpoints section is included only if includeEDS is true.
 func (s *Server) dumpSections(names nameFilter, includeEDS bool) []dumpSection {
 	of := func(kind proto.Message, build func(nameFilter) proto.Message) dumpSection {
 		return dumpSection{kind.ProtoReflect().Descriptor(), func() proto.Message { return build(names) }}
@@ -49,7 +52,8 @@ func (s *Server) dumpSections(names nameFilter, includeEDS bool) []dumpSection {
 	)
 }
 
-// bootstrapSection says in Envoy's words what this program does: everything by delta ADS.
+// bootstrapSection builds an Envoy bootstrap configuration that describes the
+// proxy, which receives all resources through delta ADS.
 func (s *Server) bootstrapSection(nameFilter) proto.Message {
 	ads := &corev3.ConfigSource{
 		ConfigSourceSpecifier: &corev3.ConfigSource_Ads{Ads: &corev3.AggregatedConfigSource{}},
@@ -67,7 +71,8 @@ func (s *Server) bootstrapSection(nameFilter) proto.Message {
 	if a := s.AdminAddr(); a != nil {
 		b.Admin = &bootstrapv3.Admin{Address: parseAddress(a.String())}
 	}
-	b = proto.CloneOf(b) // the node is the proxy's own, and neither redaction nor a mask may change it
+	// Clone it, because redaction and masks must not modify the proxy's node.
+	b = proto.CloneOf(b)
 	redactMessage(b.ProtoReflect(), false)
 	return &adminv3.BootstrapConfigDump{Bootstrap: b, LastUpdated: timestamppb.New(s.sources.Started())}
 }
@@ -80,7 +85,7 @@ func (s *Server) clusterSection(names nameFilter) proto.Message {
 			ErrorState: errorState(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated),
 		}
 		c.VersionInfo, c.Cluster = acceptedVersion(e)
-		// istioctl takes for granted that an active cluster has its resource.
+		// istioctl assumes that every active cluster has a resource.
 		if e.Accepted == nil || s.isClusterWarming(e.Name) {
 			d.DynamicWarmingClusters = append(d.DynamicWarmingClusters, c)
 		} else {
@@ -90,7 +95,8 @@ func (s *Server) clusterSection(names nameFilter) proto.Message {
 	return d
 }
 
-// warming tells whether a cluster has been accepted and does not serve yet.
+// isClusterWarming reports whether the named accepted cluster is not serving
+// yet.
 func (s *Server) isClusterWarming(name string) bool {
 	c := s.sources.Clusters().All()[name]
 	return c == nil || !c.Config().Warm
@@ -108,7 +114,8 @@ func (s *Server) extensionSection(names nameFilter) proto.Message {
 	return d
 }
 
-// endpointSection lists what came by EDS, and the endpoints that clusters carry themselves.
+// endpointSection builds the endpoints section of the config dump from the EDS
+// resources and the clusters' inline assignments.
 func (s *Server) endpointSection(names nameFilter) proto.Message {
 	d := &adminv3.EndpointsConfigDump{}
 	for _, e := range filterEntries(s.sources.XDS().Snapshot(xdsclient.TypeEndpoint), names) {
@@ -125,7 +132,7 @@ func (s *Server) endpointSection(names nameFilter) proto.Message {
 		}
 		a, err := anypb.New(c.GetLoadAssignment())
 		if err != nil {
-			continue // it was decoded a line ago
+			continue // cannot fail for a decoded message
 		}
 		d.DynamicEndpointConfigs = append(d.DynamicEndpointConfigs, &adminv3.EndpointsConfigDump_DynamicEndpointConfig{
 			EndpointConfig: redact(a), LastUpdated: timestampOrNil(e.LastUpdated),
@@ -158,7 +165,7 @@ func (s *Server) secretSection(names nameFilter) proto.Message {
 		}
 		a, err := anypb.New(sec.Secret)
 		if err != nil {
-			continue // nothing in it can fail to be encoded
+			continue // encoding a secret cannot fail
 		}
 		out := &adminv3.SecretsConfigDump_DynamicSecret{
 			Name: sec.Name, VersionInfo: sec.Version, LastUpdated: timestampOrNil(sec.LastUpdated), Secret: redact(a),
@@ -179,7 +186,8 @@ func filterEntries(snap xdsclient.TypeSnapshot, names nameFilter) []xdsclient.En
 	return slices.DeleteFunc(snap.Entries, func(e xdsclient.Entry) bool { return !names(e.Name) })
 }
 
-// accepted returns the version in force with its number; "", nil if there is none.
+// acceptedVersion returns the version and the redacted resource that were last
+// accepted for e. It returns "", nil if there is none.
 func acceptedVersion(e xdsclient.Entry) (version string, resource *anypb.Any) {
 	if e.Accepted == nil {
 		return "", nil
@@ -187,7 +195,8 @@ func acceptedVersion(e xdsclient.Entry) (version string, resource *anypb.Any) {
 	return e.Accepted.Version, redact(e.Accepted.Any())
 }
 
-// errorState shows the version that was rejected.
+// errorState describes the rejected update f for the config dump. It returns
+// nil if f is nil.
 func errorState(f *xdsclient.Failure) *adminv3.UpdateFailureState {
 	if f == nil {
 		return nil

@@ -23,7 +23,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// istioctlResolver is how istioctl reads a dump: of a type that it does not know it drops the content.
+// istioctlResolver resolves types as istioctl does when it reads a dump,
+// dropping the content of unknown types.
 type istioctlResolver struct{ *protoregistry.Types }
 
 func (r istioctlResolver) FindMessageByURL(url string) (protoreflect.MessageType, error) {
@@ -112,7 +113,7 @@ func TestDumpEchoesResources(t *testing.T) {
 				l.GetErrorState().GetFailedConfiguration() == nil {
 				t.Errorf("the rejected listener is dumped as %v", l)
 			}
-		case "odd": // istioctl's own copy of it loses the content as well
+		case "odd": // istioctl also drops the unknown content
 			if l.GetActiveState() == nil {
 				t.Errorf("the listener with an unknown extension is dumped as %v", l)
 			}
@@ -139,7 +140,8 @@ func TestDumpEchoesResources(t *testing.T) {
 	}
 }
 
-// Kiali reads the dump with encoding/json, by the names of the protos.
+// TestDumpIsReadableByKiali verifies that the dump can be decoded as Kiali does
+// it, with encoding/json and the proto field names.
 func TestDumpIsReadableByKiali(t *testing.T) {
 	w := newTestEnv(t)
 	var d struct {
@@ -176,7 +178,8 @@ func TestDumpIsReadableByKiali(t *testing.T) {
 	}
 }
 
-// A waypoint's routes stand in its listeners; istioctl says "no routes found" unless they appear as static ones.
+// TestInlineRoutesAreStatic verifies that routes inside listeners appear as
+// static routes. Otherwise istioctl prints "no routes found" for a waypoint.
 func TestInlineRoutesAreStatic(t *testing.T) {
 	w := newTestEnv(t)
 	routes := decodeSection(t, parseDump(t, w.get("/config_dump?mask=dynamic_route_configs,static_route_configs")),
@@ -229,7 +232,8 @@ func TestDumpRedactsSecrets(t *testing.T) {
 	}
 }
 
-// The requests of istioctl's commands, and what Envoy says to those that fit nothing.
+// TestDumpParameters verifies the queries that istioctl sends, and that invalid
+// queries receive the same status as from Envoy.
 func TestDumpParameters(t *testing.T) {
 	w := newTestEnv(t)
 	for query, want := range map[string]string{
@@ -272,5 +276,6 @@ func TestDumpParameters(t *testing.T) {
 	w.expectStatus(http.StatusBadRequest, http.MethodGet,
 		"/config_dump?resource=dynamic_active_clusters&mask=cluster.nonsense")
 	w.expectStatus(http.StatusBadRequest, http.MethodGet, "/config_dump?name_regex=(")
-	w.expectStatus(http.StatusNotFound, http.MethodGet, "/config_dump?resource=dynamic_endpoint_configs") // not without include_eds
+	// Requires include_eds.
+	w.expectStatus(http.StatusNotFound, http.MethodGet, "/config_dump?resource=dynamic_endpoint_configs")
 }

@@ -24,7 +24,8 @@ type Replicas interface {
 	Tap(ctx context.Context, filter url.Values, emit func(*TapLine) error, report func(*ReplicaCoverage)) error
 }
 
-// Coverage describes which of a waypoint's replicas a merged result includes.
+// ReplicaCoverage describes which of a waypoint's replicas a merged result
+// includes.
 type ReplicaCoverage struct {
 	Covered int              `json:"covered"`
 	Total   int              `json:"total"`

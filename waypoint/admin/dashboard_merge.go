@@ -10,8 +10,8 @@ import (
 	"strings"
 )
 
-// gather decodes every replica's JSON response, in the order of the pod names.
-// If that fails, it writes an error response and returns false.
+// gatherJSON decodes every replica's JSON response for path, in the order of
+// the pod names. If that fails, it writes an error response and returns false.
 func gatherJSON[T any](d dashboard, w http.ResponseWriter, r *http.Request, path string) ([]T, bool) {
 	bodies, err := d.replicas.Get(r.Context(), path)
 	values := make([]T, len(bodies))
@@ -40,7 +40,7 @@ func union[T any](list, more []T) []T {
 	return list
 }
 
-// census reports everything that any replica reports.
+// serveSupportReport serves /census with the union of all replicas' reports.
 func (d dashboard) serveSupportReport(w http.ResponseWriter, r *http.Request) {
 	all, ok := gatherJSON[supportReport](d, w, r, "/census?format=json")
 	if !ok {
@@ -120,8 +120,8 @@ func (v *serviceStatus) merge(other *serviceStatus) {
 	}
 }
 
-// metrics lists the samples of all replicas. It labels them instead of adding
-// them, because the sum of most gauges has no meaning.
+// serveMetrics serves the metric samples of all replicas. It labels them
+// instead of adding them, because the sum of most gauges has no meaning.
 func (d dashboard) serveMetrics(w http.ResponseWriter, r *http.Request) {
 	path := "/stats/prometheus"
 	if filter := r.URL.Query().Get("filter"); filter != "" {

@@ -1,23 +1,27 @@
-// Package admin serves the ports that everything around the proxy talks to, with net/http:
+// Package admin serves the proxy's management ports with net/http:
 //
-//	15000  loopback  Envoy's admin interface: istioctl, Kiali, bug-report, people
-//	15020  all       pilot-agent's status port: merged metrics, readiness, quit and drain from localhost, profiles
-//	15021  all       /healthz/ready for the kubelet
+//	15000  loopback  Envoy's admin interface, for istioctl, Kiali, bug-report and operators
+//	15020  all       pilot-agent's status port: merged metrics and readiness; quit, drain and profiles from localhost
+//	15021  all       /healthz/ready, for the kubelet
 //	15090  all       /stats/prometheus, the proxy's own metrics
 //
-// Paths, parameters, status codes and the shape of the answers are those of Envoy and of Istio's agent as far as a tool reads
-// them. What is shown is what is: sources are asked at each request ([Sources]), nothing is kept here.
+// Paths, parameters, status codes and response formats match those of Envoy and
+// Istio's agent wherever a tool depends on them. The handlers cache nothing;
+// they query their [Sources] for each request.
 //
-// # Promises
+// # Guarantees
 //
-//   - /config_dump has every section at each call, and shows xDS resources as they were received: unknown extensions do not
-//     break it, inline routes appear as static routes. Secrets are redacted: fields that the protos mark as sensitive, and
-//     whatever is inside of a type that this program does not know (size and digest are shown instead of bytes).
-//   - What changes something needs POST. Developers forward the ports to their localhost, and there is no authentication; so port 15000, and
-//     what does or tells more than probes and scrapers need on 15020, answers only to localhost and loopback addresses (Host), and to no
-//     page of another site (Origin). Envoy answers all.
-//   - The admin port refuses to be bound to anything but loopback.
-//   - No handler blocks the data path: sources hand out snapshots.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+//   - /config_dump always contains every section, and shows xDS resources as
+//     they were received. Unknown extensions do not break it, and inline routes
+//     appear as static routes.
+//   - /config_dump redacts secrets: the fields that the protos mark as
+//     sensitive, and the content of unknown types, for which it shows the size
+//     and digest.
+//   - Endpoints that change state require POST.
+//   - The ports have no authentication, and developers forward them to
+//     localhost. Port 15000 therefore requires a localhost or loopback Host
+//     header and rejects cross-origin requests. So does every endpoint on 15020
+//     that probes and scrapers do not need. Envoy has no such checks.
+//   - The admin port can be bound only to a loopback address.
+//   - No handler blocks the data path, because the sources return snapshots.
 package admin

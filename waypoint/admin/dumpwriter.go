@@ -18,8 +18,9 @@ import (
 
 const typeURLPrefix = "type.googleapis.com/"
 
-// writeDump writes an envoy.admin.v3.ConfigDump. It is written element by element, because with ten thousand services the whole of
-// it is hundreds of megabytes.
+// writeDump writes configs to w as the JSON of an envoy.admin.v3.ConfigDump. It
+// streams one element at a time, because the dump for 10,000 Services is
+// hundreds of megabytes.
 func writeDump(w io.Writer, configs []proto.Message) error {
 	d := &dumpWriter{w: w}
 	d.writeString("{\n \"configs\": ")
@@ -30,7 +31,9 @@ func writeDump(w io.Writer, configs []proto.Message) error {
 	return d.err
 }
 
-// dumpWriter keeps the first error. prefix, wherever it occurs, is the indentation of the line on which a value begins.
+// A dumpWriter streams a config dump as indented JSON, and keeps the first
+// error. In its methods, prefix is the indentation of the line on which the
+// value begins.
 type dumpWriter struct {
 	w   io.Writer
 	buf bytes.Buffer
@@ -45,7 +48,7 @@ func (d *dumpWriter) writeString(s string) {
 	}
 }
 
-// value writes JSON at a depth.
+// writeIndented writes the JSON value b, indented by prefix.
 func (d *dumpWriter) writeIndented(b []byte, prefix string) {
 	d.buf.Reset()
 	d.recordError(json.Indent(&d.buf, b, prefix, jsonIndent))
@@ -64,7 +67,8 @@ func (d *dumpWriter) writeList(n int, prefix string, element func(i int, prefix 
 	d.writeString("\n" + prefix + "]")
 }
 
-// message writes a message: in one piece, unless it is large.
+// writeMessage writes m as JSON. It marshals a small message in one step, and
+// streams a large one field by field.
 func (d *dumpWriter) writeMessage(m protoreflect.Message, prefix string) {
 	if a, ok := m.Interface().(*anypb.Any); ok && len(a.GetValue()) > maxWholeDecodeBytes &&
 		strings.HasPrefix(string(a.MessageName()), "envoy.config.") {
@@ -73,7 +77,8 @@ func (d *dumpWriter) writeMessage(m protoreflect.Message, prefix string) {
 			return
 		}
 	}
-	// The JSON of an Any, a Struct and their like is not made of their fields.
+	// Well-known types such as Any and Struct have special JSON forms that
+	// cannot be written field by field.
 	if m.Descriptor().ParentFile().Package() != "google.protobuf" && proto.Size(m.Interface()) > maxWholeDecodeBytes {
 		d.writeObject("", m, nil, prefix)
 		return
@@ -83,10 +88,13 @@ func (d *dumpWriter) writeMessage(m protoreflect.Message, prefix string) {
 	d.writeIndented(b, prefix)
 }
 
-// encodedLists are the elements of a message's lists, by field, before they are decoded.
+// encodedLists holds the serialized elements of a message's repeated fields, by
+// field number.
 type encodedLists map[protowire.Number][][]byte
 
-// large writes an Any with only one element of its message decoded at a time. rest, an empty message of its type, takes what is in no list.
+// writeLargeAny writes a while decoding only one list element of its message at
+// a time. rest must be an empty message of that type, and receives the other
+// fields.
 func (d *dumpWriter) writeLargeAny(a *anypb.Any, rest protoreflect.Message, prefix string) {
 	lists := encodedLists{}
 	err := config.ForEachWireField(a.GetValue(), func(f config.WireField) {
@@ -96,7 +104,7 @@ func (d *dumpWriter) writeLargeAny(a *anypb.Any, rest protoreflect.Message, pref
 			d.decode(f.Raw, rest)
 		}
 	})
-	if err == nil { // or it would not be in force
+	if err == nil { // an active resource is well-formed
 		d.writeObject(a.GetTypeUrl(), rest, lists, prefix)
 	}
 }
@@ -106,7 +114,9 @@ func (d *dumpWriter) decode(raw []byte, into protoreflect.Message) protoreflect.
 	return into
 }
 
-// object writes the fields of a message, and the lists that were taken out of it, in the order of the proto; with a type URL, as an Any.
+// writeObject writes the fields of m, and the repeated fields that were
+// extracted into lists, in declaration order. If typeURL is not empty, it
+// writes the object as an Any.
 func (d *dumpWriter) writeObject(typeURL string, m protoreflect.Message, lists encodedLists, prefix string) {
 	inner, comma := prefix+jsonIndent, ""
 	member := func(name string) {
@@ -142,7 +152,8 @@ func (d *dumpWriter) writeObject(typeURL string, m protoreflect.Message, lists e
 	d.writeString("\n" + prefix + "}")
 }
 
-// single writes a field by way of a message that has nothing else.
+// writeField writes the value of the field fd of m by marshaling a message that
+// contains only that field.
 func (d *dumpWriter) writeField(m protoreflect.Message, fd protoreflect.FieldDescriptor, prefix string) {
 	only := m.New()
 	only.Set(fd, m.Get(fd))

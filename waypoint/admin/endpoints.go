@@ -11,23 +11,26 @@ const (
 	contentTypeHTML = "text/html; charset=UTF-8"
 )
 
-// page is one path of the admin port.
+// An adminEndpoint is one path of the admin port.
 type adminEndpoint struct {
 	path    string
 	help    string
-	mutates bool // POST only
+	mutates bool // requires POST
 	handler http.HandlerFunc
 }
 
-// pages lists the admin port, sorted by path. /help and / are made from it.
+// endpoints returns the endpoints of the admin port, sorted by path. /help and
+// / are generated from this list.
 func (s *Server) endpoints() []adminEndpoint {
-	// Envoy's profilers write a file, which a read-only root has no place for.
+	// Envoy's profilers write to a file, which is impossible on a read-only
+	// root file system.
 	noProfiler := staticHandler(http.StatusNotImplemented, contentTypeText,
 		"not supported: use GET /debug/pprof/profile?seconds=30 or /debug/pprof/heap instead\n")
-	// No rather than nothing: the counters are Prometheus's, which takes a fall for a restart of the process.
+	// Return an error rather than do nothing. The counters cannot be reset,
+	// because Prometheus would interpret a decrease as a restart.
 	noReset := staticHandler(http.StatusNotImplemented, contentTypeText,
 		"counters cannot be reset: compare two readings, or restart the pod\n")
-	// There is no runtime layer that could override anything.
+	// gowaypoint has no runtime layers.
 	noRuntime := staticHandler(http.StatusOK, contentTypeJSON, "{\n \"layers\": [],\n \"entries\": {}\n}\n")
 	return []adminEndpoint{
 		{"/census", "report of unsupported configuration (?format=json)", false, s.serveSupportReport},
@@ -84,7 +87,7 @@ func (s *Server) endpoints() []adminEndpoint {
 	}
 }
 
-// adminHandler answers on 15000.
+// adminHandler returns the handler for the admin port, 15000.
 func (s *Server) adminHandler() http.Handler {
 	byPath := map[string]http.Handler{"/": http.HandlerFunc(s.serveIndex)}
 	for _, name := range uiAssetNames {
@@ -116,8 +119,9 @@ func (s *Server) adminHandler() http.Handler {
 	})))
 }
 
-// squeeze makes one slash of several (istioctl asks for //stats/prometheus) and drops one at the end. http.ServeMux would redirect,
-// and istioctl takes any status but 200 for a failure.
+// normalizeSlashes collapses repeated slashes in path and removes a trailing
+// one. istioctl requests //stats/prometheus and treats any status but 200 as a
+// failure, so the redirect of http.ServeMux would break it.
 func normalizeSlashes(path string) string {
 	for strings.Contains(path, "//") {
 		path = strings.ReplaceAll(path, "//", "/")

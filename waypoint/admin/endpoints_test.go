@@ -39,7 +39,7 @@ func checkGolden(t *testing.T, file, got string) {
 	}
 }
 
-// parse reads an answer as istioctl does.
+// parseProtoJSON decodes a response body as istioctl does.
 func parseProtoJSON[T proto.Message](t *testing.T, body string, into T) T {
 	t.Helper()
 	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal([]byte(body), into); err != nil {
@@ -50,7 +50,7 @@ func parseProtoJSON[T proto.Message](t *testing.T, body string, into T) T {
 
 func TestClustersEndpoint(t *testing.T) {
 	w := newTestEnv(t)
-	for _, c := range w.clusters.All() { // figures that differ from zero
+	for _, c := range w.clusters.All() { // make the counters nonzero
 		for _, h := range c.Hosts() {
 			h.BeginRequest()
 			h.Stats.ConnectTotal.Add(2)
@@ -189,7 +189,9 @@ func TestInfoEndpoints(t *testing.T) {
 	}
 }
 
-// What bug-report fetches: one failure would cost it all eight. And the doubled slash of `istioctl x envoy-stats -o prom-merged`.
+// TestBugReportEndpoints verifies the eight endpoints that istioctl bug-report
+// fetches, because one failure would lose all eight. It also covers the doubled
+// slash that "istioctl x envoy-stats -o prom-merged" sends.
 func TestBugReportEndpoints(t *testing.T) {
 	w := newTestEnv(t)
 	for _, path := range []string{
@@ -259,7 +261,8 @@ func TestMutatingEndpoints(t *testing.T) {
 	if !<-w.drained {
 		t.Error("skip_exit was asked for")
 	}
-	// The answer is complete although the process ends within the call.
+	// The response must be complete even though the process exits during the
+	// request.
 	if a := w.do(http.MethodPost, w.server.AdminAddr(), "/quitquitquit"); a.body != "OK\n" ||
 		a.header.Get("Content-Length") != "3" {
 		t.Errorf("%+v", a)
@@ -310,7 +313,8 @@ func TestStatsEndpoint(t *testing.T) {
 	w.expectStatus(http.StatusBadRequest, http.MethodGet, "/stats?format=html")
 }
 
-// The number of label sets, and the labels that make them many.
+// TestSeriesEndpoint verifies that /series reports the number of label sets and
+// the high-cardinality labels.
 func TestSeriesEndpoint(t *testing.T) {
 	w := newTestEnv(t)
 	chain, _ := w.server.sources.Registry().Mesh.Chain(&statsv1.PluginConfig{Reporter: statsv1.Reporter_SERVER_GATEWAY})
@@ -331,7 +335,7 @@ func TestSeriesEndpoint(t *testing.T) {
 		c.Labels[0].Name != "response_code" {
 		t.Errorf("%v %+v", err, c)
 	}
-	// A filter of the metrics keeps what matches, with its TYPE line, and no other.
+	// A metrics filter keeps only the matching series and their TYPE line.
 	got = w.get("/stats/prometheus?filter=istio_requests_total.*response_code=.20[12].")
 	if strings.Count(got, "\n") != 3 || !strings.HasPrefix(got, "# TYPE istio_requests_total counter\n") {
 		t.Error(got)
@@ -339,7 +343,9 @@ func TestSeriesEndpoint(t *testing.T) {
 }
 
 func TestSupportReportEndpoint(t *testing.T) {
-	w := newTestEnv(t) // without filters and routes compiled, chains are refused: a long report
+	// No filters are registered, so the chains fail closed and the report is
+	// long.
+	w := newTestEnv(t)
 	got := w.get("/census")
 	for _, want := range []string{
 		"fields set in the active configuration, by level of support (class):", "honoured", "parts that fail closed: ",

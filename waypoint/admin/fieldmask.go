@@ -9,10 +9,12 @@ import (
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 )
 
-// mask is a google.protobuf.FieldMask as a tree: field name to the mask of what is inside; an empty one means all of it.
+// A fieldMask is a google.protobuf.FieldMask as a tree. It maps each field name
+// to the mask for that field's content. An empty nested mask selects the whole
+// field.
 type fieldMask map[protoreflect.Name]fieldMask
 
-// parseMask reads "a.b,c".
+// parseMask parses comma-separated field paths, such as "a.b,c".
 func parseMask(text string) fieldMask {
 	all := &fieldmaskpb.FieldMask{}
 	for path := range strings.SplitSeq(text, ",") {
@@ -20,7 +22,7 @@ func parseMask(text string) fieldMask {
 			all.Paths = append(all.Paths, path)
 		}
 	}
-	all.Normalize() // a field that is named as a whole has no longer paths any more
+	all.Normalize() // drops paths covered by a shorter one
 	root := fieldMask{}
 	for _, path := range all.GetPaths() {
 		m := root
@@ -34,7 +36,8 @@ func parseMask(text string) fieldMask {
 	return root
 }
 
-// fits tells whether every path exists in messages of this type. A path does not go on through a repeated field or a map.
+// isValidFor reports whether every path of m exists in the message type d. A
+// path cannot continue through a repeated field or a map.
 func (m fieldMask) isValidFor(d protoreflect.MessageDescriptor) bool {
 	for name, inner := range m {
 		fd := d.Fields().ByName(name)
@@ -48,7 +51,7 @@ func (m fieldMask) isValidFor(d protoreflect.MessageDescriptor) bool {
 	return true
 }
 
-// trim clears what the mask does not name.
+// trim clears the fields of msg that m does not select.
 func (m fieldMask) trim(msg protoreflect.Message) {
 	msg.Range(func(fd protoreflect.FieldDescriptor, v protoreflect.Value) bool {
 		inner, named := m[fd.Name()]
@@ -62,8 +65,10 @@ func (m fieldMask) trim(msg protoreflect.Message) {
 	})
 }
 
-// trimResource trims an element of a section. There a path may lead into the resource itself, which is an Any:
-// resource=dynamic_active_clusters&mask=cluster.name. It returns false if the mask does not fit.
+// trimResource is like trim for an element of a config dump section, where a
+// path may continue into the resource's Any. An example is
+// resource=dynamic_active_clusters&mask=cluster.name. It returns false if m is
+// not valid for msg.
 func (m fieldMask) trimResource(msg protoreflect.Message) bool {
 	outer := fieldMask{}
 	for name, inner := range m {

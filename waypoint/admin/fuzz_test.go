@@ -20,7 +20,8 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 )
 
-// FuzzQueries: no path and no query of the admin port brings a page down, and a mask leaves nothing that it does not name.
+// FuzzQueries verifies that no path or query makes an admin endpoint fail, and
+// that a mask removes every field that it does not select.
 func FuzzQueries(f *testing.F) {
 	for _, s := range []string{
 		"/config_dump?resource=dynamic_active_clusters&mask=cluster.name,version_info",
@@ -35,7 +36,7 @@ func FuzzQueries(f *testing.F) {
 		f.Fatal(err)
 	}
 	logger := slog.New(slog.DiscardHandler)
-	client, err := xdsclient.New(xdsclient.Config{ // it is never run
+	client, err := xdsclient.New(xdsclient.Config{ // the client is never run
 		Target: "127.0.0.1:1", Plaintext: true, Node: &corev3.Node{Id: nodeID}, Logger: logger,
 		Wildcard: []string{xdsclient.TypeCluster},
 	}, &testEnv{})
@@ -51,7 +52,7 @@ func FuzzQueries(f *testing.F) {
 	h := New(empty.sources(), Options{Logger: logger}).adminHandler()
 	f.Fuzz(func(t *testing.T, target string) {
 		u, err := url.ParseRequestURI(target)
-		if err != nil || strings.Contains(u.Path, "pprof") { // profiles take their time
+		if err != nil || strings.Contains(u.Path, "pprof") { // profiles are slow
 			return
 		}
 		w := httptest.NewRecorder()

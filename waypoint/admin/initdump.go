@@ -8,7 +8,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// initDumpPage answers /init_dump: what start-up, or the latest push, still waits for.
+// serveInitDump serves /init_dump, which lists the resources that startup or
+// the latest push is still waiting for.
 func (s *Server) serveInitDump(w http.ResponseWriter, _ *http.Request) {
 	out := &adminv3.UnreadyTargetsDumps{}
 	add := func(name string, targets []string) {

@@ -8,8 +8,9 @@ import (
 	adminv3 "github.com/envoyproxy/go-control-plane/envoy/admin/v3"
 )
 
-// listenersPage answers /listeners: name::address lines, or envoy.admin.v3.Listeners with ?format=json. Besides the listeners that
-// came by xDS it has the health and metrics ports, which are static listeners in Envoy.
+// serveListeners serves /listeners as name::address lines, or with ?format=json
+// as an envoy.admin.v3.Listeners message. In addition to the xDS listeners it
+// lists the health and metrics ports, which are static listeners in Envoy.
 func (s *Server) serveListeners(w http.ResponseWriter, r *http.Request) {
 	var lines strings.Builder
 	out := &adminv3.Listeners{}

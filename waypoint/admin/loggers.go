@@ -10,19 +10,21 @@ import (
 	"sync"
 )
 
-// logLevel is a level by Envoy's name.
+// A logLevel pairs an Envoy log level name with its slog level.
 type logLevel struct {
 	name      string
 	slogLevel slog.Level
 }
 
-// logLevels are Envoy's, finest first, on slog's scale, which has room between its own four.
+// logLevels lists Envoy's log levels, most verbose first. Levels that slog
+// lacks are mapped outside its four standard values.
 var logLevels = []logLevel{
 	{"trace", slog.LevelDebug - 4}, {"debug", slog.LevelDebug}, {"info", slog.LevelInfo}, {"warning", slog.LevelWarn},
 	{"error", slog.LevelError}, {"critical", slog.LevelError + 4}, {"off", math.MaxInt32},
 }
 
-// loggerNames are Envoy's loggers. istioctl looks a name up in the list before it sets its level.
+// loggerNames lists Envoy's loggers. istioctl checks that a name is in this
+// list before it sets the level.
 var loggerNames = strings.Fields(
 	`admin alternate_protocols_cache assert aws backtrace basic_auth cache_filter client compression
 config conn_handler connection credential_injector decompression dns dynamic_forward_proxy envoy_bug ext_authz ext_proc file filter
@@ -30,12 +32,13 @@ forward_proxy geolocation golang grpc happy_eyeballs hc health_checker http http
 matcher misc mongo multi_connection oauth2 pool quic quic_stream rate_limit_quota rbac rds redis rocketmq router runtime secret stats
 tap tcp testing thrift tracing udp upstream wasm websocket`)
 
-// mainLogger stands for all in /server_info.
+// mainLogger is the logger whose level /server_info reports.
 const mainLogger = "main"
 
-// loggers are the levels by logger. This program's log is not divided like Envoy's: a line appears if any logger's level lets it.
-// So to set one logger to debug shows what it has to say, and what the others have as well; the levels that are shown are those
-// that were set.
+// loggerLevels holds a level for each of Envoy's logger names. gowaypoint has a
+// single log, whose level is the most verbose of these. Setting one logger to
+// debug therefore enables all debug output. The admin endpoint still shows the
+// levels as they were set.
 type loggerLevels struct {
 	mu             sync.Mutex
 	effectiveLevel *slog.LevelVar
@@ -56,10 +59,11 @@ func newLoggerLevels(out *slog.LevelVar) *loggerLevels {
 	return l
 }
 
-// setting is one change; an empty logger means all of them.
+// A levelChange sets the level of one logger, or of all loggers if logger is
+// empty.
 type levelChange struct{ logger, level string }
 
-// set makes the changes, all of them or none.
+// applyChanges applies all of the changes, or none of them if one is invalid.
 func (l *loggerLevels) applyChanges(changes []levelChange) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -95,7 +99,7 @@ func (l *loggerLevels) levelName(logger string) string {
 	return l.levels[logger].name
 }
 
-// String lists the levels as POST /logging answers.
+// String returns the levels in the response format of POST /logging.
 func (l *loggerLevels) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-// loggingPage answers POST /logging: shows the levels after what the parameter changes.
+// serveLogging serves POST /logging. It applies the level changes in the query,
+// if any, and responds with the current levels.
 func (s *Server) serveLogging(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", contentTypeText)
 	changes, err := parseLevelChanges(r.URL.Query())
@@ -30,7 +31,8 @@ func (s *Server) serveLogging(w http.ResponseWriter, r *http.Request) {
 	_, _ = fmt.Fprint(w, s.loggers.String())
 }
 
-// logChanges reads the one parameter.
+// parseLevelChanges parses the query of /logging, which may have at most one
+// parameter.
 func parseLevelChanges(q url.Values) ([]levelChange, error) {
 	if len(q) > 1 {
 		return nil, errors.New("only one parameter is allowed")

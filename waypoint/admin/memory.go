@@ -8,18 +8,20 @@ import (
 	adminv3 "github.com/envoyproxy/go-control-plane/envoy/admin/v3"
 )
 
-// memoryPage answers /memory: envoy.admin.v3.Memory, with what the Go runtime has that corresponds.
+// serveMemory serves /memory as an envoy.admin.v3.Memory message, filled with
+// the closest Go runtime equivalents.
 func (s *Server) serveMemory(w http.ResponseWriter, _ *http.Request) {
 	writeProtoJSON(w, readMemory())
 }
 
-// readMemory is what runtime/metrics says, without stopping the world. All in bytes.
+// readMemory returns the memory usage in bytes. It uses runtime/metrics, which
+// does not stop the world.
 func readMemory() *adminv3.Memory {
 	v := readRuntimeMetrics(
-		"/memory/classes/heap/objects:bytes",  // live objects and those not collected yet
-		"/memory/classes/heap/unused:bytes",   // reserved for objects and empty
-		"/memory/classes/heap/free:bytes",     // free, and could be given back
-		"/memory/classes/heap/released:bytes", // given back to the operating system
+		"/memory/classes/heap/objects:bytes",  // live and not yet collected objects
+		"/memory/classes/heap/unused:bytes",   // reserved for objects but unused
+		"/memory/classes/heap/free:bytes",     // free, but not yet released
+		"/memory/classes/heap/released:bytes", // released to the operating system
 		"/memory/classes/total:bytes",         // mapped by the runtime
 	)
 	objects, unused, free, released, total := v[0].Value.Uint64(), v[1].Value.Uint64(), v[2].Value.Uint64(),
@@ -39,7 +41,8 @@ func readRuntimeMetrics(names ...string) []metrics.Sample {
 	return samples
 }
 
-// contentionPage answers /contention. Envoy counts cycles there; Go knows the time.
+// serveContention serves /contention. It reports the time spent waiting for
+// locks, whereas Envoy reports CPU cycles.
 func (s *Server) serveContention(w http.ResponseWriter, _ *http.Request) {
 	v := readRuntimeMetrics("/sync/mutex/wait/total:seconds")
 	writeResponse(w, http.StatusOK, contentTypeText,

@@ -106,7 +106,6 @@ func TestStatusPort(t *testing.T) {
 	<-w.quit
 }
 
-// Requests to the CA have the names that pilot-agent gives them.
 func TestCSRObserverUsesAgentMetricNames(t *testing.T) {
 	r := metrics.NewRegistry(metrics.MeshOptions{}, nil)
 	observe := NewCSRObserver(r.Agent)
@@ -130,7 +129,8 @@ func TestCSRObserverUsesAgentMetricNames(t *testing.T) {
 	}
 }
 
-// From another machine there is readiness and metrics, and nothing that tells or does more.
+// TestStatusPortRestrictsRemoteClients verifies that other machines can read
+// metrics, but cannot use the debug, quit or drain endpoints.
 func TestStatusPortRestrictsRemoteClients(t *testing.T) {
 	w := newTestEnv(t)
 	h := w.server.statusHandler()
@@ -174,18 +174,19 @@ func TestStatusPortRestrictsRemoteClients(t *testing.T) {
 	}
 }
 
-// A port is forwarded to a developer's localhost, and a page in the browser there asks: under a name that it has made to lead there, or under its own. It learns
-// nothing and changes nothing. Probes and scrapers name the pod by whatever they like.
+// TestCrossSiteRequestsAreRejected verifies that a web page cannot read or
+// change anything through a forwarded port, either by DNS rebinding or with a
+// cross-origin request. Probes and scrapers may use any host name.
 func TestCrossSiteRequestsAreRejected(t *testing.T) {
 	w := newTestEnv(t)
 	const own, foreign = http.StatusOK, http.StatusForbidden
 	quit := func() { <-w.quit }
 	for _, c := range []struct {
-		host, origin string // PORT is the port's own
+		host, origin string // PORT is replaced by the actual port
 		want         int
 	}{
 		{"localhost:PORT", "", own},
-		{"LOCALHOST.:9", "", own}, // of a port-forward
+		{"LOCALHOST.:9", "", own}, // as with a port-forward
 		{"localhost", "", own},
 		{"127.0.0.1:PORT", "", own},
 		{"127.8.8.8", "", own},
@@ -205,8 +206,8 @@ func TestCrossSiteRequestsAreRejected(t *testing.T) {
 			addr        net.Addr
 			method      string
 			path        string
-			open        bool   // to everybody
-			awaitEffect func() // waits until it has been
+			open        bool   // allowed for any host and origin
+			awaitEffect func() // waits for the request's side effect
 		}{
 			{w.server.AdminAddr(), http.MethodGet, "/config_dump", false, nil},
 			{w.server.AdminAddr(), http.MethodGet, "/", false, nil},

@@ -6,7 +6,8 @@ import (
 	"regexp"
 )
 
-// prometheusHandler answers on 15090: the proxy's metrics and nothing else.
+// prometheusHandler returns the handler for port 15090, which serves only the
+// proxy's metrics.
 func (s *Server) prometheusHandler() http.Handler {
 	h := withSeriesFilter(s.sources.Registry().ProxyHandler())
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -18,9 +19,11 @@ func (s *Server) prometheusHandler() http.Handler {
 	})
 }
 
-// filtered adds the parameter filter, a regular expression that a series has to match somewhere in "name{labels}". (Envoy matches
-// its own dotted names, which Istio's metrics do not have here.) The other parameters change nothing: every series here has been
-// used, and there are no text readouts.
+// withSeriesFilter wraps a metrics handler to support the filter parameter, a
+// regular expression that must match somewhere in a series' "name{labels}".
+// Envoy matches its dotted stat names instead, which Istio's metrics do not
+// have in gowaypoint. Envoy's other parameters have no effect, because every
+// series has been used and there are no text readouts.
 func withSeriesFilter(next http.Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		switch keep, ok := parseFilterParam(w, r); {
@@ -29,18 +32,20 @@ func withSeriesFilter(next http.Handler) http.HandlerFunc {
 			next.ServeHTTP(w, r)
 		default:
 			plain := r.Clone(r.Context())
-			plain.Header.Del("Accept")          // a person asks, who has no use for exemplars
-			plain.Header.Del("Accept-Encoding") // filtered first, and then too small to be worth it
+			plain.Header.Del("Accept")          // filters are interactive; omit exemplars
+			plain.Header.Del("Accept-Encoding") // the filter needs uncompressed text
 			f := &seriesFilterWriter{ResponseWriter: w, pattern: keep}
 			next.ServeHTTP(f, plain)
-			if len(f.partialLine) > 0 { // the last one did not end
-				_, _ = f.Write([]byte("\n")) // fails only if the client has gone
+			if len(f.partialLine) > 0 { // the last line had no newline
+				_, _ = f.Write([]byte("\n")) // fails only if the client disconnected
 			}
 		}
 	}
 }
 
-// filterOf compiles the parameter filter; nil: there is none. If it is not valid, the client has been told so.
+// parseFilterParam compiles the request's filter parameter, and returns nil,
+// true if there is none. If the filter is invalid, it writes a 400 response and
+// returns false.
 func parseFilterParam(w http.ResponseWriter, r *http.Request) (keep *regexp.Regexp, ok bool) {
 	text := r.URL.Query().Get("filter")
 	if text == "" {
@@ -54,17 +59,19 @@ func parseFilterParam(w http.ResponseWriter, r *http.Request) (keep *regexp.Rege
 	return re, true
 }
 
-// filterWriter keeps the series that match, and the "# TYPE" lines of families that have any left. It holds a line and a family's
-// comments, never the whole: ten thousand label sets are hundreds of megabytes of text.
+// A seriesFilterWriter passes through the Prometheus series that match a
+// pattern, along with the comment lines of their families. It buffers only one
+// line and one family's comments, because 10,000 label sets produce hundreds of
+// megabytes of text.
 type seriesFilterWriter struct {
 	http.ResponseWriter
 	pattern         *regexp.Regexp
-	partialLine     []byte // that has not ended yet
-	pendingComments []byte // of the family that has begun, until a series of it is kept
-	lastWasSeries   bool   // the last line was one
+	partialLine     []byte // the line read so far
+	pendingComments []byte // held until a series of the family matches
+	lastWasSeries   bool   // the previous line was a series
 }
 
-// Write takes part of the text.
+// Write filters b, which may end in the middle of a line.
 func (f *seriesFilterWriter) Write(b []byte) (int, error) {
 	for part := range bytes.Lines(b) {
 		if f.partialLine = append(f.partialLine, part...); part[len(part)-1] != '\n' {
@@ -78,7 +85,8 @@ func (f *seriesFilterWriter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// take takes a line with its end.
+// filterLine writes, buffers or drops one complete line, which includes its
+// newline.
 func (f *seriesFilterWriter) filterLine(line []byte) (err error) {
 	if line[0] == '#' {
 		if f.lastWasSeries {

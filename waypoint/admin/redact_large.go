@@ -7,20 +7,23 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/config"
 )
 
-// inOnePiece is up to how many bytes a message is decoded as a whole for the dump, which takes ten times as much memory. The listener of 10,000 services has
-// 45 MB, and a waypoint's limit is 1 GiB.
+// maxWholeDecodeBytes is the size of the largest message that the config dump
+// decodes in one step. Decoding needs ten times the serialized size. The
+// listener for 10,000 Services is 45 MB, and a waypoint's memory limit is 1
+// GiB.
 const maxWholeDecodeBytes = 1 << 20
 
-// isLong tells whether a message has more than one field, so that there is something to take apart.
+// hasMultipleFields reports whether the serialized message raw has more than
+// one field, and so can be split.
 func hasMultipleFields(raw []byte) bool {
 	_, _, n := protowire.ConsumeField(raw)
 	return n > 0 && n < len(raw)
 }
 
-// redactLarge is redactAny with only one field decoded at a time.
+// redactLarge is like [redactAny], but decodes only one field at a time.
 func redactLarge(a *anypb.Any, sensitive bool) *anypb.Any {
 	var clean []byte
-	from, at := 0, 0 // what comes from there on has not changed
+	from, at := 0, 0 // bytes from..at are unchanged and not yet copied
 	err := config.ForEachWireField(a.GetValue(), func(f config.WireField) {
 		whole := f.Raw
 		if one := redactAny(&anypb.Any{TypeUrl: a.GetTypeUrl(), Value: whole},

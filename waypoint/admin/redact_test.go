@@ -44,7 +44,8 @@ func clusterWithSocket(a *anypb.Any) *clusterv3.Cluster {
 	}}
 }
 
-// A key two Anys deep does not come out, whether it is a message or the JSON of one.
+// TestRedactNestedSecrets verifies that a key nested in two Anys is redacted,
+// both in a message and in a TypedStruct.
 func TestRedactNestedSecrets(t *testing.T) {
 	js, err := protojson.Marshal(upstreamTLS())
 	if err != nil {
@@ -81,7 +82,8 @@ func TestRedactNestedSecrets(t *testing.T) {
 	}
 }
 
-// What holds no secret is the very Any that came.
+// TestRedactKeepsBytes verifies that a resource without secrets is returned as
+// the same Any.
 func TestRedactKeepsBytes(t *testing.T) {
 	a := mustAny(t, clusterWithSocket(mustAny(t, &tlsv3.UpstreamTlsContext{Sni: "x"})))
 	if redact(a) != a {
@@ -89,7 +91,8 @@ func TestRedactKeepsBytes(t *testing.T) {
 	}
 }
 
-// A known type with bytes that are none of it costs the extensions of that resource, not the dump.
+// TestDumpToleratesMalformedExtension verifies that malformed bytes of a known
+// type hide only that resource's extensions, and do not break the dump.
 func TestDumpToleratesMalformedExtension(t *testing.T) {
 	broken := mustAny(t, clusterWithSocket(&anypb.Any{
 		TypeUrl: typeURLPrefix + "envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext", Value: []byte{0xff},

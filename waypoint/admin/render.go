@@ -11,12 +11,14 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 )
 
-// indent is what a level of Envoy's JSON is indented by.
+// jsonIndent is one level of indentation in Envoy's JSON output.
 const jsonIndent = " "
 
-// toJSON renders a message in proto-JSON with the names of the protos, which Kiali reads. Messages of unknown types in Anys are
-// described instead of shown ([resolver]). Where one that is known does not decode, less and less is decoded until it works: one
-// broken extension must not cost the dump.
+// marshalProtoJSON returns the JSON of m with the original proto field names,
+// which Kiali expects. An Any of unknown type is summarized; see
+// [fallbackResolver]. If an Any of a known type fails to decode,
+// marshalProtoJSON retries while decoding fewer types, so that one malformed
+// extension cannot break the dump.
 func marshalProtoJSON(m proto.Message) (b []byte, err error) {
 	for _, depth := range decodeLevels {
 		b, err = protojson.MarshalOptions{
@@ -29,19 +31,21 @@ func marshalProtoJSON(m proto.Message) (b []byte, err error) {
 	return b, err
 }
 
-// say answers with a text.
+// writeResponse writes a response with the given status and content type, and
+// text as its body.
 func writeResponse(w http.ResponseWriter, status int, contentType, text string) {
 	w.Header().Set("Content-Type", contentType)
 	w.WriteHeader(status)
-	_, _ = io.WriteString(w, text) // fails only if the client has gone
+	_, _ = io.WriteString(w, text) // fails only if the client disconnected
 }
 
-// fixed is a page that always says the same.
+// staticHandler returns a handler that always writes the same response.
 func staticHandler(status int, contentType, text string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) { writeResponse(w, status, contentType, text) }
 }
 
-// writeJSON answers with a message, fields with default values included, since scripts read them ("state": "LIVE").
+// writeProtoJSON responds with m as JSON. It includes fields with default
+// values, because scripts read them, for example "state": "LIVE".
 func writeProtoJSON(w http.ResponseWriter, m proto.Message) {
 	b, err := protojson.MarshalOptions{
 		UseProtoNames: true, EmitDefaultValues: true, Resolver: fallbackResolver{Types: protoregistry.GlobalTypes},
@@ -51,14 +55,15 @@ func writeProtoJSON(w http.ResponseWriter, m proto.Message) {
 		return
 	}
 	var out bytes.Buffer
-	_ = json.Indent(&out, b, "", jsonIndent) // what protojson wrote is JSON
+	_ = json.Indent(&out, b, "", jsonIndent) // protojson output is valid JSON
 	writeResponse(w, http.StatusOK, contentTypeJSON, out.String()+"\n")
 }
 
-// answerJSON answers with anything that is no message of Envoy's.
+// writeJSONValue responds with v, which is not a protobuf message, as indented
+// JSON.
 func writeJSONValue(w http.ResponseWriter, v any) {
 	w.Header().Set("Content-Type", contentTypeJSON)
 	out := json.NewEncoder(w)
 	out.SetIndent("", jsonIndent)
-	_ = out.Encode(v) // fails only if the client has gone
+	_ = out.Encode(v) // fails only if the client disconnected
 }

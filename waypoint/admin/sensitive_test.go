@@ -15,7 +15,8 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
-// Every field that any linked type marks as sensitive is redacted, wherever it stands: in a message, and in either kind of JSON that stands for one.
+// TestEverySensitiveFieldIsRedacted verifies that every sensitive field of
+// every linked type is redacted, in a message and in both kinds of TypedStruct.
 func TestEverySensitiveFieldIsRedacted(t *testing.T) {
 	hidden, tried := []byte("hidden"), 0
 	protoregistry.GlobalTypes.RangeMessages(func(mt protoreflect.MessageType) bool {
@@ -40,7 +41,8 @@ func TestEverySensitiveFieldIsRedacted(t *testing.T) {
 				if !bytes.Contains(a.GetValue(), hidden) && !bytes.Contains(a.GetValue(), []byte("aGlkZGVu")) {
 					t.Fatalf("%s has no secret to hide", fd.FullName())
 				}
-				if got := redact(a).GetValue(); bytes.Contains(got, hidden) || bytes.Contains(got, []byte("aGlkZGVu")) { // as JSON has bytes
+				// JSON encodes bytes as base64.
+				if got := redact(a).GetValue(); bytes.Contains(got, hidden) || bytes.Contains(got, []byte("aGlkZGVu")) {
 					t.Errorf("%s is dumped, as %s: %q", fd.FullName(), form, got)
 				}
 			}
@@ -52,7 +54,8 @@ func TestEverySensitiveFieldIsRedacted(t *testing.T) {
 	}
 }
 
-// fill gives a field a secret, and all texts below it.
+// fillWithSecret sets the field fd of m to a secret value. For a message field,
+// it sets all nested strings and bytes down to the given depth.
 func fillWithSecret(m protoreflect.Message, fd protoreflect.FieldDescriptor, depth int) {
 	secret := func(fd protoreflect.FieldDescriptor) protoreflect.Value {
 		if fd.Kind() == protoreflect.BytesKind {
@@ -64,7 +67,7 @@ func fillWithSecret(m protoreflect.Message, fd protoreflect.FieldDescriptor, dep
 		return fd.Kind() == protoreflect.StringKind || fd.Kind() == protoreflect.BytesKind
 	}
 	below := func(m protoreflect.Message) {
-		switch known := m.Interface().(type) { // these have JSON of their own
+		switch known := m.Interface().(type) { // these have special JSON forms
 		case *anypb.Any:
 			if known.MarshalFrom(wrapperspb.String("hidden")) != nil {
 				panic("a text cannot be in an Any")

@@ -6,8 +6,9 @@ import (
 	"text/tabwriter"
 )
 
-// seriesPage answers /series: how many label sets Istio's metrics have, how many did not fit, and which labels have many values; with
-// ?format=json as JSON. Envoy has no such page, and no bound.
+// serveSeries serves /series, as text or with ?format=json as JSON. It reports
+// the number of label sets in Istio's metrics, how many exceeded the limit, and
+// the labels with many values. Envoy has neither this endpoint nor a limit.
 func (s *Server) serveSeries(w http.ResponseWriter, r *http.Request) {
 	c := s.sources.Registry().Mesh.Cardinality()
 	if r.URL.Query().Get("format") == "json" {
@@ -26,5 +27,5 @@ func (s *Server) serveSeries(w http.ResponseWriter, r *http.Request) {
 	for _, l := range c.Labels {
 		_, _ = fmt.Fprintf(t, "%s\t%d\n", l.Name, l.Values)
 	}
-	_ = t.Flush() // fails only if the client has gone
+	_ = t.Flush() // fails only if the client disconnected
 }

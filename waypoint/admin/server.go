@@ -15,26 +15,30 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/promfunc"
 )
 
-// Options are the addresses, as for net.Listen; "" leaves a port out, and port 0 takes any.
+// Options configures a [Server]. Addresses have the format of net.Listen. An
+// empty address disables that port, and port 0 selects a free port.
 type Options struct {
-	AdminAddr      string // 127.0.0.1:15000; must be loopback
-	StatusAddr     string // :15020
-	HealthAddr     string // :15021
-	PrometheusAddr string // :15090
-	// Logger takes what the pages have to say; default slog.Default().
+	AdminAddr      string // usually 127.0.0.1:15000; must be loopback
+	StatusAddr     string // usually :15020
+	HealthAddr     string // usually :15021
+	PrometheusAddr string // usually :15090
+	// Logger receives the server's log messages. If it is nil, slog.Default is
+	// used.
 	Logger *slog.Logger
 }
 
-// Server serves the ports.
+// A Server serves the admin, status, health and Prometheus ports.
 type Server struct {
 	sources Sources
 	log     *slog.Logger
 	loggers *loggerLevels
-	// inclusion is what is asked for of statistics that are not always kept.
+	// optionalStats selects the statistics that are exported only on request.
 	optionalStats statsMatcher
 	// unhealthy is set by POST /healthcheck/fail.
 	unhealthy atomic.Bool
-	// probed is what the log has said last of a readiness probe, and startup how long it took to be ready; nil: it has not been yet.
+	// lastProbeLog is the last message logged about a readiness probe.
+	// startupDuration is the time that the proxy took to become ready, or nil
+	// until then.
 	lastProbeLog    atomic.Value
 	startupDuration atomic.Pointer[time.Duration]
 	// firstProbe runs at the kubelet's first successful probe.
@@ -43,18 +47,19 @@ type Server struct {
 	admin, status, health, prometheus portServer
 }
 
-// port is one of the four.
+// A portServer is the HTTP server of one of the four management ports.
 type portServer struct {
 	name, address string
 	server        *http.Server
-	listener      net.Listener // nil: left out, or not bound yet
+	listener      net.Listener // nil if disabled or not yet bound
 }
 
 func (s *Server) ports() []*portServer {
 	return []*portServer{&s.admin, &s.status, &s.health, &s.prometheus}
 }
 
-// New makes a Server and registers its figures in the proxy's registry. Nothing is bound yet.
+// New returns a Server and registers its metrics in the proxy's registry. It
+// does not bind any port.
 func New(src Sources, o Options) *Server {
 	s := &Server{
 		sources: src, log: cmp.Or(o.Logger, slog.Default()), loggers: newLoggerLevels(src.LogLevel),
@@ -72,7 +77,9 @@ func New(src Sources, o Options) *Server {
 	return s
 }
 
-// Listen binds the addresses. Run does it if it was not done; whoever wants to ask for [Server.AdminAddr] and its like, or to Close, calls it before Run.
+// Listen binds the configured addresses. [Server.Run] calls it if necessary.
+// Call it before Run if you need [Server.AdminAddr], the other address methods,
+// or [Server.Close].
 func (s *Server) Listen() (err error) {
 	for _, p := range s.ports() {
 		if p.address == "" || p.listener != nil {
@@ -91,18 +98,22 @@ func (s *Server) Listen() (err error) {
 	return nil
 }
 
-// newHTTPServer bounds what a client can hold up. The health and metrics ports are open to the whole cluster.
+// newHTTPServer returns an HTTP server for h with limits on the resources that
+// a client can hold. The health and metrics ports are reachable from the whole
+// cluster.
 func newHTTPServer(h http.Handler, log *slog.Logger) *http.Server {
 	return &http.Server{
 		Handler: h,
-		// Heads are small and come at once; a minute of idling covers the intervals of probes and scrapes.
+		// Request headers are small and arrive promptly. An idle timeout of one
+		// minute covers probe and scrape intervals.
 		ReadHeaderTimeout: 10 * time.Second, IdleTimeout: time.Minute, MaxHeaderBytes: 64 << 10,
-		// Scrapers that break off are not worth more than debug.
+		// Log errors such as aborted scrapes at debug level.
 		ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug),
 	}
 }
 
-// Run binds the ports if need be and serves them until ctx ends (then it returns nil) or one of them fails.
+// Run binds the ports if necessary and serves them. It returns nil when ctx is
+// canceled, or an error when a port fails.
 func (s *Server) Run(ctx context.Context) error {
 	if err := s.Listen(); err != nil {
 		return err
@@ -127,26 +138,31 @@ func (s *Server) Run(ctx context.Context) error {
 	}
 }
 
-// Close closes the ports with their connections. It may be called more than once.
+// Close closes the ports and their connections. It may be called more than
+// once.
 func (s *Server) Close() {
 	for _, p := range s.ports() {
 		if p.listener != nil {
-			_ = p.server.Close() // nobody is there to hear of it
+			_ = p.server.Close() // there is no caller to report to
 			_ = p.listener.Close()
 		}
 	}
 }
 
-// AdminAddr returns where the admin port is bound, nil if it is left out.
+// AdminAddr returns the bound address of the admin port, or nil if it is not
+// bound.
 func (s *Server) AdminAddr() net.Addr { return s.admin.addr() }
 
-// StatusAddr returns where the status port is bound, nil if it is left out.
+// StatusAddr returns the bound address of the status port, or nil if it is not
+// bound.
 func (s *Server) StatusAddr() net.Addr { return s.status.addr() }
 
-// HealthAddr returns where the health port is bound, nil if it is left out.
+// HealthAddr returns the bound address of the health port, or nil if it is not
+// bound.
 func (s *Server) HealthAddr() net.Addr { return s.health.addr() }
 
-// PrometheusAddr returns where the Prometheus port is bound, nil if it is left out.
+// PrometheusAddr returns the bound address of the Prometheus port, or nil if it
+// is not bound.
 func (s *Server) PrometheusAddr() net.Addr { return s.prometheus.addr() }
 
 func (p *portServer) addr() net.Addr {

@@ -12,14 +12,15 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 )
 
-// serverInfoPage answers /server_info: envoy.admin.v3.ServerInfo. Scripts read state and version.
+// serveServerInfo serves /server_info as an envoy.admin.v3.ServerInfo message.
+// Scripts read its state and version.
 func (s *Server) serveServerInfo(w http.ResponseWriter, _ *http.Request) {
 	uptime := durationpb.New(time.Since(s.sources.Started()).Truncate(time.Second))
 	writeProtoJSON(w, &adminv3.ServerInfo{
 		Version: s.versionString(), State: s.state(), UptimeCurrentEpoch: uptime, UptimeAllEpochs: uptime,
 		HotRestartVersion: hotRestartVersion, Node: s.sources.Node(),
 		CommandLineOptions: &adminv3.CommandLineOptions{
-			Concurrency: uint32(runtime.GOMAXPROCS(0)), //nolint:gosec // a number of threads
+			Concurrency: uint32(runtime.GOMAXPROCS(0)), // a small positive number
 			LogLevel:    s.loggers.levelName(mainLogger), ServiceCluster: s.sources.Node().GetCluster(),
 			ServiceNode: s.sources.Node().GetId(),
 			ServiceZone: s.sources.Node().GetLocality().GetZone(), DisableHotRestart: true,
@@ -29,7 +30,9 @@ func (s *Server) serveServerInfo(w http.ResponseWriter, _ *http.Request) {
 	})
 }
 
-// version has Envoy's five parts: revision, version, state of the source tree, kind of build, TLS library.
+// versionString returns the version in Envoy's five-part format: revision,
+// version, source tree state, build type and TLS library. The last part is the
+// Go version.
 func (s *Server) versionString() string {
 	tree := "Clean"
 	if info, ok := debug.ReadBuildInfo(); ok &&
@@ -39,5 +42,6 @@ func (s *Server) versionString() string {
 	return cmp.Or(s.sources.Revision, "0") + "/" + s.sources.Version + "/" + tree + "/RELEASE/" + runtime.Version()
 }
 
-// hotRestart is Envoy's word for not having it.
+// hotRestartVersion is the value that Envoy reports when hot restart is
+// disabled.
 const hotRestartVersion = "disabled"

@@ -12,15 +12,20 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// service is an element of /services; its JSON names are an interface.
+// A serviceStatus is one element of the /services response. Its JSON names are
+// part of the public interface.
 type serviceStatus struct {
 	Host string `json:"host"`
-	// Endpoints are all of the service's, Healthy those that get requests. An endpoint that serves several ports counts for each.
+	// Endpoints is the number of the Service's endpoints, and Healthy is the
+	// number that receive requests. An endpoint is counted once for each port
+	// that it serves.
 	Endpoints int `json:"endpoints"`
 	Healthy   int `json:"healthy"`
-	// Refused is why nobody is served at one of its ports.
+	// ConfigErrors lists the reasons why ports of the Service fail closed.
 	ConfigErrors []string `json:"refused,omitempty"`
-	// What follows is there for one service only. Policies are those that a request to it has to pass, as namespace/name.
+	// The remaining fields are set only when a single Service is requested.
+	// Policies lists the policies that apply to its requests, as
+	// namespace/name.
 	Policies        []string          `json:"policies,omitempty"`
 	Routes          []string          `json:"routes,omitempty"`
 	EndpointDetails []serviceEndpoint `json:"details,omitempty"`
@@ -36,11 +41,12 @@ type serviceEndpoint struct {
 	Errors   uint64 `json:"errors"`
 }
 
-// servicesPage answers /services: all of them, by host name, or one with its details. It goes through the whole Program.
+// serveServices serves /services. It lists all Services sorted by host, or with
+// ?host= one Service with its details. It scans the whole active configuration.
 func (s *Server) serveServices(w http.ResponseWriter, r *http.Request) {
 	wantHost := r.URL.Query().Get("host")
 	all := map[string]*serviceStatus{}
-	of := func(name string) *serviceStatus { // nil: it is of no service that is asked for
+	of := func(name string) *serviceStatus { // nil if name belongs to no requested Service
 		host := name[strings.LastIndexByte(name, '|')+1:] // DIRECTION|PORT|SUBSET|HOST
 		if host == name || host == "" || wantHost != "" && host != wantHost {
 			return nil
@@ -52,7 +58,8 @@ func (s *Server) serveServices(w http.ResponseWriter, r *http.Request) {
 	}
 	p := s.sources.CompiledConfig()
 	for _, name := range slices.Sorted(maps.Keys(p.Clusters)) {
-		if v, c := of(name), s.sources.Clusters().Get(name); v != nil && c != nil { // without c it came a moment ago
+		// c is nil for a very new cluster.
+		if v, c := of(name), s.sources.Clusters().Get(name); v != nil && c != nil {
 			v.addEndpoints(c, wantHost != "")
 		}
 	}
@@ -105,7 +112,7 @@ func (v *serviceStatus) addChain(c *compiled.Chain, details bool) {
 	for _, f := range c.NetworkFilters {
 		v.addPolicies(f)
 	}
-	if c.HTTP == nil || c.HTTP.Routes == nil { // with neither routes nor filters, it refuses
+	if c.HTTP == nil || c.HTTP.Routes == nil { // not HTTP, or the chain fails closed
 		return
 	}
 	for _, f := range c.HTTP.Filters {
@@ -124,7 +131,8 @@ func (v *serviceStatus) addPolicies(of any) {
 	}
 }
 
-// workload is the name in istio's metadata of an endpoint: WORKLOAD;NAMESPACE;SERVICE;REVISION;CLUSTER.
+// workloadName returns WORKLOAD.NAMESPACE from an endpoint's Istio metadata s,
+// which has the form WORKLOAD;NAMESPACE;SERVICE;REVISION;CLUSTER.
 func workloadName(s string) string {
 	name, rest, _ := strings.Cut(s, ";")
 	namespace, _, _ := strings.Cut(rest, ";")

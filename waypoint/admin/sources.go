@@ -19,9 +19,10 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 )
 
-// Proxy is the running waypoint, as the pages ask it at each request; *waypoint.Server is one. All methods are called from many goroutines.
+// Proxy is the running waypoint, which the handlers query for each request.
+// *waypoint.Server implements it. All methods must be safe for concurrent use.
 type Proxy interface {
-	// Node is what istiod knows the proxy by.
+	// Node returns the xDS node that identifies the proxy to istiod.
 	Node() *corev3.Node
 	Started() time.Time
 	XDS() *xdsclient.Client
@@ -29,40 +30,51 @@ type Proxy interface {
 	Clusters() *cluster.Manager
 	Registry() *metrics.Registry
 
-	// Program is the configuration in force, and Report its census.
+	// CompiledConfig returns the active configuration. Report returns the
+	// unsupported-configuration report.
 	CompiledConfig() *compiled.Config
 	Report() *config.Report
-	// Problems are what is wrong with the server itself, Failures what has failed and why. Tap shows requests as they end.
+	// Problems returns the current problems of the proxy itself. Failures
+	// returns the log of failed requests and their causes. Tap returns the live
+	// stream of completed requests.
 	Problems() *problems.List
 	Failures() *diagnosis.Log
 	Tap() *tap.Tap
 	// History returns the recent traffic of each Service.
 	History() *history.Recorder
-	// Workloads is the number of workloads known (WDS).
+	// Workloads returns the number of workloads known through WDS.
 	Workloads() int
-	// Connections counts the connections of the HBONE port.
+	// Connections returns the total and the currently open number of
+	// connections on the HBONE port.
 	Connections() (accepted uint64, active int64)
 
-	// Ready returns nil when the pod may be sent traffic. Once nil it stays so, but for draining.
+	// Ready returns nil if the pod may receive traffic. After it has returned
+	// nil, it returns an error only while draining.
 	Ready() error
 	Draining() bool
-	// StartDrain starts to drain. With skipExit the process goes on afterwards, until SIGTERM, which then ends it at once.
+	// StartDrain starts draining. If skipExit is true, the process keeps
+	// running afterward, and then exits immediately on SIGTERM.
 	StartDrain(skipExit bool)
-	// ReopenLogs opens the files of access logs anew.
+	// ReopenLogs reopens the access log files.
 	ReopenLogs() error
 }
 
-// Sources are what the pages show and do: the proxy, and what only the process around it knows. Proxy and Level must be set.
+// Sources provides the data and actions of the admin endpoints: the proxy, plus
+// information that only the surrounding process has. Proxy and LogLevel must be
+// set.
 type Sources struct {
 	Proxy
-	// Settings are those that are set and not honoured; /census lists them.
+	// IgnoredSettings lists the startup settings that are not supported.
+	// /census shows them.
 	IgnoredSettings []bootstrap.SettingReport
-	// Version of the program (major.minor.patch) and the revision that it was built from.
+	// Version is the gowaypoint version (major.minor.patch), and Revision is
+	// the source revision that it was built from.
 	Version, Revision string
-	// Included are patterns of Envoy's statistics that somebody wants beside those that Istio always keeps.
+	// StatsInclusion selects the Envoy statistics to export in addition to
+	// Istio's defaults.
 	StatsInclusion bootstrap.StatsInclusion
-	// Quit ends the process without draining.
+	// Quit terminates the process without draining.
 	Quit func()
-	// Level is that of the process's logger, which POST /logging changes.
+	// LogLevel is the level of the process's logger. POST /logging changes it.
 	LogLevel *slog.LevelVar
 }

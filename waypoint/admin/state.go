@@ -8,7 +8,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// state is the server's state in Envoy's words. LIVE means here what the readiness probe means.
+// state returns the proxy's state as an Envoy server state. LIVE means that the
+// readiness probe succeeds.
 func (s *Server) state() adminv3.ServerInfo_State {
 	switch {
 	case s.sources.Draining(), s.unhealthy.Load():
@@ -21,7 +22,8 @@ func (s *Server) state() adminv3.ServerInfo_State {
 	return adminv3.ServerInfo_INITIALIZING
 }
 
-// readyPage is the admin port's /ready: the state, with 200 only when it is LIVE.
+// serveReady serves the admin port's /ready. It responds with the server state,
+// and with status 200 only if that is LIVE.
 func (s *Server) serveReady(w http.ResponseWriter, _ *http.Request) {
 	state, status := s.state(), http.StatusOK
 	if state != adminv3.ServerInfo_LIVE {

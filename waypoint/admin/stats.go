@@ -11,8 +11,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// registerStats registers the stats that probes, dashboards and people read, with Envoy's names. They are asked
-// for when shown.
+// registerStats registers the Envoy statistics that probes, dashboards and
+// operators read. Their values are computed when they are scraped.
 func (s *Server) registerStats() {
 	stats := s.sources.Registry().Stats
 	xds := func(prefix, typeURL string) {
@@ -24,7 +24,7 @@ func (s *Server) registerStats() {
 		counter("update_attempt", func(t xdsclient.TypeStats) uint64 { return t.Attempts })
 		stats.GaugeFunc(func() uint64 {
 			return clampToUint64(s.sources.XDS().Stats(typeURL).LastUpdate.UnixMilli())
-		}, prefix+"update_time") // 0 before the first
+		}, prefix+"update_time") // 0 before the first update
 	}
 	xds("cluster_manager.cds.", xdsclient.TypeCluster)
 	xds("listener_manager.lds.", xdsclient.TypeListener)
@@ -44,11 +44,11 @@ func (s *Server) registerStats() {
 		return uint64(len(s.sources.CompiledConfig().Listeners))
 	})
 	gauge("listener_manager.workers_started", func() uint64 {
-		_ = s.checkReady() // a state that nobody asked about yet
+		_ = s.checkReady() // records startup if nothing has probed yet
 		return boolToUint64(s.startupDuration.Load() != nil)
 	})
 
-	gauge("server.state", func() uint64 { return uint64(s.state()) }) //nolint:gosec // an enum from 0 up
+	gauge("server.state", func() uint64 { return uint64(s.state()) }) // a non-negative enum
 	gauge("server.live", func() uint64 { return boolToUint64(s.state() == adminv3.ServerInfo_LIVE) })
 	gauge("server.uptime", func() uint64 { return clampToUint64(int64(time.Since(s.sources.Started()) / time.Second)) })
 	gauge("server.version", func() uint64 { return versionNumber(s.sources.Revision) })
@@ -76,13 +76,16 @@ func (s *Server) registerStats() {
 
 func boolToUint64(b bool) uint64 { return uint64(promfunc.BoolValue(b)) }
 
-// versionNumber is Envoy's: the first six hexadecimal digits of the revision as a number; 0 if they are none.
+// versionNumber returns Envoy's server.version statistic: the first six
+// hexadecimal digits of revision as a number. It returns 0 if they are not
+// hexadecimal.
 func versionNumber(revision string) uint64 {
 	n, _ := strconv.ParseUint(revision[:min(len(revision), 6)], 16, 64)
 	return n
 }
 
-// daysToExpiry is for the certificate that expires first, whether leaf or root.
+// daysToExpiry returns the number of whole days until the first leaf or root
+// certificate expires.
 func (s *Server) daysToExpiry() uint64 {
 	first := time.Duration(-1)
 	for _, sec := range s.sources.Secrets().Secrets() {

@@ -4,8 +4,9 @@ import (
 	"net/http"
 )
 
-// statsPage answers /stats. usedonly changes nothing: a stat is made when it is first used. Istio's metrics have labels and appear
-// in the Prometheus format only.
+// serveStats serves /stats. The usedonly parameter has no effect, because a
+// statistic is created on first use. Istio's metrics have labels, so they
+// appear only in the Prometheus format.
 func (s *Server) serveStats(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	if q.Get("format") == "prometheus" {
@@ -28,5 +29,5 @@ func (s *Server) serveStats(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	w.Header().Set("Content-Type", contentType)
-	_ = write(w, keep) // fails only if the client has gone
+	_ = write(w, keep) // fails only if the client disconnected
 }

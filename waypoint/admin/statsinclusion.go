@@ -9,8 +9,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/bootstrap"
 )
 
-// inclusion is the statistics that the annotations sidecar.istio.io/statsInclusion… or ProxyConfig.proxyStatsMatcher ask for. Istio keeps
-// few of Envoy's by default, and none of clusters and listeners: with thousands of services they would be most of a scrape.
+// A statsMatcher selects the optional statistics that are enabled by the
+// sidecar.istio.io/statsInclusion* annotations or by
+// ProxyConfig.proxyStatsMatcher. By default Istio exports no per-cluster or
+// per-listener Envoy statistics, because with thousands of Services they would
+// dominate a scrape.
 type statsMatcher []statsPattern
 
 type statsPattern struct {
@@ -30,7 +33,7 @@ func newStatsMatcher(requested bootstrap.StatsInclusion) (list statsMatcher) {
 		})
 	}
 	for _, p := range requested.Regexps {
-		re, err := regexp.Compile(`^(?:` + p + `)$`) // of the whole name, as Envoy
+		re, err := regexp.Compile(`^(?:` + p + `)$`) // match the whole name, as in Envoy
 		list = append(list, statsPattern{
 			"statsInclusionRegexps", p, func(name string) bool { return err == nil && re.MatchString(name) },
 		})
@@ -42,8 +45,8 @@ func (list statsMatcher) matches(name string) bool {
 	return slices.ContainsFunc(list, func(p statsPattern) bool { return p.matches(name) })
 }
 
-// without reports the patterns that no statistic here has a name for: those of stats, and those of candidates, which would be shown if
-// they were asked for.
+// reportUnmatched returns a report for each pattern that matches no statistic.
+// It considers the statistics in stats and the optional ones in candidates.
 func (list statsMatcher) reportUnmatched(
 	stats *metrics.Stats, candidates metrics.Source,
 ) (out []bootstrap.SettingReport) {
@@ -72,7 +75,8 @@ func (list statsMatcher) reportUnmatched(
 	return out
 }
 
-// registerIncluded shows what is asked for of the statistics of clusters and of the HBONE port.
+// registerOptionalStats exports the cluster and HBONE listener statistics that
+// the inclusion patterns select.
 func (s *Server) registerOptionalStats() {
 	if len(s.optionalStats) == 0 {
 		return
@@ -86,7 +90,9 @@ func (s *Server) registerOptionalStats() {
 	})
 }
 
-// envoyName is a statistic's name as the patterns see it: istiod gives clusters a name for statistics that ends with a semicolon.
+// envoyStatName returns the Envoy name of a statistic, which inclusion patterns
+// are matched against. istiod gives clusters a stat name that ends with a
+// semicolon.
 func envoyStatName(template string, values []string) string {
 	if rest, ok := strings.CutPrefix(template, "cluster.{cluster_name}"); ok {
 		return "cluster." + values[0] + ";" + rest
@@ -95,7 +101,8 @@ func envoyStatName(template string, values []string) string {
 	return "listener." + strings.ReplaceAll(values[0], ":", "_") + rest
 }
 
-// clusterStats are the statistics of clusters and of the HBONE port that we have, by Envoy's names.
+// collectOptionalStats calls add for each supported cluster and HBONE listener
+// statistic, under its Envoy name.
 func (s *Server) collectOptionalStats(add func(value uint64, isCounter bool, template string, values ...string)) {
 	for name, c := range s.sources.Clusters().All() {
 		counter := func(stat string, v uint64) { add(v, true, "cluster.{cluster_name}."+stat, name) }
@@ -132,12 +139,15 @@ func (s *Server) collectOptionalStats(add func(value uint64, isCounter bool, tem
 		breaker("cx_open", "remaining_cx", st.ConnectionsActive.Load(), l.MaxConnections)
 		breaker("rq_pending_open", "remaining_pending", st.PendingActive.Load(), l.MaxPending)
 		breaker("rq_open", "remaining_rq", st.RequestsActive.Load(), l.MaxRequests)
-		if l.RetryBudget == nil { // else the limit depends on the requests in flight
+		// A retry budget's limit varies with the requests in flight.
+		if l.RetryBudget == nil {
 			breaker("rq_retry_open", "remaining_retries", st.RetriesActive.Load(), l.MaxRetries)
 		}
 	}
 	for _, l := range s.sources.CompiledConfig().Listeners {
-		if len(l.Addresses) > 0 { // one port serves HBONE, and its connections are counted together
+		// There is one HBONE port, and all of its connections are counted
+		// together.
+		if len(l.Addresses) > 0 {
 			address := strings.ReplaceAll(l.Addresses[0].String(), ":", "_")
 			accepted, active := s.sources.Connections()
 			add(accepted, true, "listener.{listener_address}.downstream_cx_total", address)

@@ -8,7 +8,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/bootstrap"
 )
 
-// What Istio's documentation asks for in its page on Envoy's statistics, and in the task that shows circuit breaking, is there.
+// TestStatsFromIstioDocsAreExported verifies that the statistics used in
+// Istio's Envoy statistics page and circuit breaking task are available.
 func TestStatsFromIstioDocsAreExported(t *testing.T) {
 	w := newTestEnv(t)
 	const name = "inbound-vip|5000|http|helloworld.default.svc.cluster.local"
@@ -48,7 +49,9 @@ func TestStatsFromIstioDocsAreExported(t *testing.T) {
 	}
 }
 
-// Statistics of clusters and of the HBONE port are shown if they are asked for; what is asked for and not to be had is named.
+// TestStatsInclusionPatterns verifies that cluster and HBONE listener
+// statistics are exported only on request, and that patterns that match nothing
+// are reported.
 func TestStatsInclusionPatterns(t *testing.T) {
 	w := newTestEnv(t)
 	if got := w.get("/stats"); strings.Contains(got, "upstream_rq_total") ||

@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// statusHandler answers on 15020 as pilot-agent does.
+// statusHandler returns the handler for port 15020, which imitates
+// pilot-agent's status port.
 func (s *Server) statusHandler() http.Handler {
 	merged := withSeriesFilter(s.sources.Registry().MergedHandler())
 	mux := map[string]http.Handler{
@@ -16,7 +17,8 @@ func (s *Server) statusHandler() http.Handler {
 		"/quitquitquit": localOnly(
 			postOnly(s.quitHandler("handling /quitquitquit, notifying pilot-agent to exit"))),
 		"/drain": localOnly(postOnly(http.HandlerFunc(s.serveAgentDrain))),
-		// DNS of the agent, which a waypoint does not run.
+		// This endpoint dumps the agent's DNS proxy, which a waypoint does not
+		// run.
 		"/debug/ndsz": localOnly(staticHandler(http.StatusNotFound, contentTypeJSON, "{}")),
 	}
 	return rejectCrossOrigin(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -27,7 +29,7 @@ func (s *Server) statusHandler() http.Handler {
 		case strings.HasPrefix(path+"/", pprofPrefix):
 			localOnly(pprofHandler()).ServeHTTP(w, r)
 		case strings.HasPrefix(path+"/", "/app-health/"), strings.HasPrefix(path+"/", "/app-lifecycle/"):
-			// A waypoint has no application whose probes the agent would take over.
+			// A waypoint has no application whose probes the agent would proxy.
 			http.Error(w, "app prober config does not exists for "+path, http.StatusBadRequest)
 		default:
 			http.NotFound(w, r)
@@ -41,8 +43,9 @@ func (s *Server) serveAgentDrain(w http.ResponseWriter, _ *http.Request) {
 	s.sources.StartDrain(true)
 }
 
-// ok is the answer to what needs no other, sent before the process may end: with a length, since an exit leaves no time for the last
-// chunk, and flushed.
+// writeOK responds with "OK" before an action that may terminate the process.
+// It sets Content-Length and flushes, because an exit leaves no time to send a
+// final chunk.
 func writeOK(w http.ResponseWriter) {
 	w.Header().Set("Content-Length", "3")
 	writeResponse(w, http.StatusOK, contentTypeText, "OK\n")
@@ -51,7 +54,8 @@ func writeOK(w http.ResponseWriter) {
 
 const pprofPrefix = "/debug/pprof/"
 
-// profiles serves net/http/pprof, without its registration in the default mux.
+// pprofHandler returns a handler for net/http/pprof that does not rely on
+// http.DefaultServeMux.
 func pprofHandler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc(pprofPrefix, pprof.Index)

@@ -12,8 +12,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 )
 
-// censusPage answers /census: what is set in the configuration in force and not honoured, parts that serve nobody, remarks, and
-// settings of the start that have no effect; with ?format=json as JSON.
+// serveSupportReport serves /census, as text or with ?format=json as JSON. It
+// lists the unsupported fields of the configuration, the parts that fail closed
+// or use their last good version, notes, and the startup settings that have no
+// effect.
 func (s *Server) serveSupportReport(w http.ResponseWriter, r *http.Request) {
 	c := s.buildSupportReport()
 	if r.URL.Query().Get("format") == "json" {
@@ -24,11 +26,12 @@ func (s *Server) serveSupportReport(w http.ResponseWriter, r *http.Request) {
 	c.writeText(w)
 }
 
-// census is the page's content; its JSON names are an interface.
+// A supportReport is the response of /census. Its JSON names are part of the
+// public interface.
 type supportReport struct {
-	Counts      map[string]int            `json:"counts"` // fields set, by class
+	Counts      map[string]int            `json:"counts"` // number of fields set, by class
 	Fields      []config.UnsupportedField `json:"fields"`
-	LastGood    []config.FailedPart       `json:"behind"` // in their place the last good version serves
+	LastGood    []config.FailedPart       `json:"behind"` // parts that use their last good version
 	FailedParts []config.FailedPart       `json:"refusals"`
 	Notes       []config.Note             `json:"notes"`
 	Settings    []bootstrap.SettingReport `json:"settings"`
@@ -36,7 +39,7 @@ type supportReport struct {
 
 func (s *Server) buildSupportReport() *supportReport {
 	rep := s.sources.Report()
-	c := &supportReport{ // none is [] in JSON
+	c := &supportReport{ // encode empty lists as [], not null
 		Counts: map[string]int{}, Fields: append([]config.UnsupportedField{}, rep.UnsupportedFields...),
 		LastGood: []config.FailedPart{}, FailedParts: []config.FailedPart{},
 		Notes: append([]config.Note{}, rep.Notes...), Settings: slices.Concat([]bootstrap.SettingReport{},
@@ -44,7 +47,7 @@ func (s *Server) buildSupportReport() *supportReport {
 			s.optionalStats.reportUnmatched(s.sources.Registry().Stats, s.collectOptionalStats)),
 	}
 	for class, n := range rep.Counts {
-		c.Counts[xdsfields.SupportClass(class).String()] = n //nolint:gosec // an index of a short array
+		c.Counts[xdsfields.SupportClass(class).String()] = n // class indexes a short array
 	}
 	for _, p := range s.sources.Problems().Current() {
 		switch part := (config.FailedPart{Resource: p.Affects, Reason: p.Reason}); p.Kind {
@@ -87,5 +90,5 @@ func (c *supportReport) writeText(w http.ResponseWriter) {
 	for _, s := range c.Settings {
 		line("  %s\t%s\t%s", s.Setting, s.Value, s.Reason)
 	}
-	_ = t.Flush() // fails only if the client has gone
+	_ = t.Flush() // fails only if the client disconnected
 }

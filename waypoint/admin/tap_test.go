@@ -9,7 +9,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/tap"
 )
 
-// As many may look at requests as there is room for, and whoever goes makes room for the next.
+// TestTapWatcherLimit verifies that /tap accepts watchers up to the limit, and
+// that a disconnected watcher frees its slot.
 func TestTapWatcherLimit(t *testing.T) {
 	w := newTestEnv(t)
 	all := w.server.sources.Tap()
@@ -19,11 +20,12 @@ func TestTapWatcherLimit(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		resp, err := http.DefaultClient.Do(r) //nolint:bodyclose // leave does
+		resp, err := http.DefaultClient.Do(r) //nolint:bodyclose // leave closes the body
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := bufio.NewReader(resp.Body).ReadString('\n'); err != nil { // it looks
+		// Wait until the watch has started.
+		if _, err := bufio.NewReader(resp.Body).ReadString('\n'); err != nil {
 			t.Fatal(err)
 		}
 		return resp.StatusCode, func() {

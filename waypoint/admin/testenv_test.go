@@ -40,15 +40,17 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/config"
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
 	"github.com/gowaypoint/gowaypoint/waypoint/eventlog"
-	_ "github.com/gowaypoint/gowaypoint/waypoint/filters/builtin" // the messages of filters, as the program links them
+	// Registers the filter types, as in the binary.
+	_ "github.com/gowaypoint/gowaypoint/waypoint/filters/builtin"
 	"github.com/gowaypoint/gowaypoint/waypoint/history"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
 	"github.com/gowaypoint/gowaypoint/waypoint/problems"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// world is a waypoint without its data path: resources of a real istiod come over a real stream, and fill the real compiler, cluster
-// manager and secret store that the pages show.
+// A testEnv is a waypoint without its data path. Resources captured from istiod
+// arrive over a real xDS stream, and populate the real compiler, cluster
+// manager and secret store that the admin endpoints read.
 type testEnv struct {
 	t        *testing.T
 	sent     map[string]map[string]proto.Message // by type URL and name
@@ -65,17 +67,18 @@ type testEnv struct {
 
 	readyErr     atomic.Pointer[error]
 	draining     atomic.Bool
-	drained      chan bool // skip_exit
+	drained      chan bool // receives skip_exit
 	quit         chan struct{}
-	reopenResult chan error // what opening logs anew comes to
+	reopenResult chan error // supplies the result of ReopenLogs
 }
 
 const nodeID = "waypoint~10.0.0.1~w.ns~ns.svc.cluster.local"
 
-// badListener is sent by the control plane and rejected.
+// badListener is the name of a listener that the test environment rejects.
 const badListener = "bad"
 
-// newWorld serves samples, and what extra adds, and waits until all of it has arrived.
+// newTestEnv starts a control plane that serves the sample resources and extra,
+// and waits until all of them have arrived.
 func newTestEnv(t *testing.T, extra ...proto.Message) *testEnv {
 	w := &testEnv{
 		t: t, sent: map[string]map[string]proto.Message{}, compiler: config.New(config.Options{}), log: &lockedBuffer{},
@@ -85,7 +88,7 @@ func newTestEnv(t *testing.T, extra ...proto.Message) *testEnv {
 	for _, f := range []string{"cds", "eds", "lds"} {
 		w.loadSample("testdata/" + f + ".json")
 	}
-	for _, m := range w.sent[xdsclient.TypeCluster] { // istiod answers for each name that it is asked for
+	for _, m := range w.sent[xdsclient.TypeCluster] { // istiod responds for every requested name
 		if name := m.(*clusterv3.Cluster).GetEdsClusterConfig().GetServiceName(); name != "" &&
 			w.sent[xdsclient.TypeEndpoint][name] == nil {
 			w.addResource(&endpointv3.ClusterLoadAssignment{ClusterName: name})
@@ -118,7 +121,7 @@ func newTestEnv(t *testing.T, extra ...proto.Message) *testEnv {
 		t.Fatal(err)
 	}
 	var wg sync.WaitGroup
-	wg.Go(func() { _ = client.Run(ctx) }) // ends with ctx
+	wg.Go(func() { _ = client.Run(ctx) }) // returns when ctx is canceled
 	wg.Go(func() {
 		if err := w.server.Run(ctx); err != nil {
 			t.Error(err)
@@ -150,7 +153,8 @@ func (w *testEnv) sources() Sources {
 	}
 }
 
-// proxy is a world as one Server sees it, which needs a registry of its own.
+// fakeProxy implements [Proxy] on top of a testEnv. Each Server needs a
+// separate one, because it registers metrics in the registry.
 type fakeProxy struct {
 	*testEnv
 	started  time.Time
@@ -203,7 +207,8 @@ func (p *fakeProxy) Ready() error {
 	return nil
 }
 
-// sample reads a DiscoveryResponse.
+// loadSample adds the resources of the DiscoveryResponse in the given JSON
+// file.
 func (w *testEnv) loadSample(file string) {
 	text, err := os.ReadFile(file)
 	if err != nil {
@@ -230,7 +235,8 @@ func (w *testEnv) addResource(m proto.Message) {
 	w.sent[url][cache.GetResourceName(m)] = m
 }
 
-// controlPlane is go-control-plane's delta ADS server.
+// startControlPlane starts go-control-plane's delta ADS server with the added
+// resources, and returns its address.
 func (w *testEnv) startControlPlane() string {
 	snapshots := cache.NewSnapshotCache(true, cache.IDHash{}, nil)
 	all := map[string][]types.Resource{}
@@ -253,12 +259,13 @@ func (w *testEnv) startControlPlane() string {
 	ctx, cancel := context.WithCancel(context.Background())
 	g := grpc.NewServer()
 	discoveryv3.RegisterAggregatedDiscoveryServiceServer(g, serverv3.NewServer(ctx, snapshots, nil))
-	go func() { _ = g.Serve(l) }() // always ends with an error, which Stop causes
+	go func() { _ = g.Serve(l) }() // Stop always makes it return an error
 	w.t.Cleanup(func() { cancel(); g.Stop() })
 	return l.Addr().String()
 }
 
-// Apply is what package waypoint does with an update, in short.
+// Apply implements [xdsclient.Handler] with a simplified version of the proxy's
+// update logic.
 func (w *testEnv) Apply(u *xdsclient.Update) (rejected []xdsclient.Rejection) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -301,7 +308,7 @@ func (w *testEnv) waitUntil(desc string, ok func() bool) {
 	}
 }
 
-// answer is what a request brought.
+// A testResponse is an HTTP response whose body has been read.
 type testResponse struct {
 	status int
 	header http.Header
@@ -324,7 +331,8 @@ func (w *testEnv) doWithHeader(method string, addr net.Addr, path string, header
 		r.Header[k] = v
 	}
 	r.Host = header.Get("Host")
-	resp, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(r) // follows no redirects, like istioctl
+	// Like istioctl, follow no redirects.
+	resp, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(r)
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -336,7 +344,8 @@ func (w *testEnv) doWithHeader(method string, addr net.Addr, path string, header
 	return testResponse{resp.StatusCode, resp.Header, string(body)}
 }
 
-// get asks the admin port and wants 200.
+// get sends a GET request to the admin port and returns the body. It fails the
+// test unless the status is 200.
 func (w *testEnv) get(path string) string {
 	w.t.Helper()
 	a := w.do(http.MethodGet, w.server.AdminAddr(), path)
@@ -346,7 +355,8 @@ func (w *testEnv) get(path string) string {
 	return a.body
 }
 
-// wants asks the admin port and compares the status.
+// expectStatus sends a request to the admin port, checks the status, and
+// returns the body.
 func (w *testEnv) expectStatus(status int, method, path string) string {
 	w.t.Helper()
 	a := w.do(method, w.server.AdminAddr(), path)
@@ -356,7 +366,7 @@ func (w *testEnv) expectStatus(status int, method, path string) string {
 	return a.body
 }
 
-// lockedBuffer is a log that can be read while it is written.
+// A lockedBuffer is a log buffer that is safe for concurrent use.
 type lockedBuffer struct {
 	mu sync.Mutex
 	b  strings.Builder
@@ -374,7 +384,8 @@ func (l *lockedBuffer) String() string {
 	return l.b.String()
 }
 
-// oddListener holds an extension of a type that this program does not know.
+// unknownExtensionListener returns a listener with an extension whose type is
+// not linked in.
 func unknownExtensionListener() *listenerv3.Listener {
 	return &listenerv3.Listener{Name: "odd", ListenerFilters: []*listenerv3.ListenerFilter{{
 		Name: "odd", ConfigType: &listenerv3.ListenerFilter_TypedConfig{TypedConfig: &anypb.Any{
@@ -383,7 +394,7 @@ func unknownExtensionListener() *listenerv3.Listener {
 	}}}
 }
 
-// coldCluster is one whose endpoints never come.
+// clusterWithoutEndpoints returns an EDS cluster whose endpoints never arrive.
 func clusterWithoutEndpoints() *clusterv3.Cluster {
 	return &clusterv3.Cluster{
 		Name: "cold", ClusterDiscoveryType: &clusterv3.Cluster_Type{Type: clusterv3.Cluster_EDS},

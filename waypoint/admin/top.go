@@ -10,27 +10,33 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/problems"
 )
 
-// Top is what /top answers: totals, of which `waypoint top` takes two and shows the difference. Envoy has no such page.
+// A TopSnapshot is the response of /top. It holds cumulative totals, and
+// "waypoint top" shows the difference between two snapshots. Envoy has no such
+// endpoint.
 type TopSnapshot struct {
-	// Node is the pod's name and namespace, as istiod knows it.
+	// Node is the xDS node ID, which contains the pod's name and namespace.
 	Node string `json:"node"`
-	// At is the time of the answer, Since that since which routes are counted; policies and failures are counted since the start.
+	// At is the time of the snapshot. Since is when route counting began.
+	// Policies and failures are counted from startup.
 	At       time.Time             `json:"at"`
 	Since    time.Time             `json:"since"`
 	Routes   []metrics.RouteCounts `json:"routes"`
 	Policies []PolicyDecisionCount `json:"policies"`
-	// Callers are the counts by caller and Service, for the same period as Routes.
+	// Callers are the counts by caller and Service, for the same period as
+	// Routes.
 	Callers []metrics.CallerCounts `json:"callers,omitempty"`
 	// ApplicationResponses count the 404 and 429 responses that came from
 	// applications. They are not failures.
 	ApplicationResponses []diagnosis.FailureCount `json:"application_responses,omitempty"`
-	// Failures are requests and TCP sessions that failed, by cause and by where they were to go, the latest first.
+	// Failures counts the failed requests and TCP sessions by cause and
+	// destination, most recent first.
 	Failures []diagnosis.FailureCount `json:"failures"`
-	// Causes say in a few words what each cause among Failures is.
+	// Causes maps each cause in Failures to a short description.
 	Causes map[failures.Cause]string `json:"causes"`
-	// Problems are those of the waypoint itself that last, the oldest first.
+	// Problems lists the ongoing problems of the waypoint itself, oldest first.
 	Problems []problems.Problem `json:"problems"`
-	// State is that of /ready, Waiting what the waypoint is not ready for.
+	// State is the state that /ready reports. NotReadyReason explains why the
+	// waypoint is not ready.
 	State          string             `json:"state"`
 	NotReadyReason string             `json:"waiting,omitempty"`
 	ControlPlane   ControlPlaneStatus `json:"control"`
@@ -38,15 +44,16 @@ type TopSnapshot struct {
 	Replicas *ReplicaCoverage `json:"replicas,omitempty"`
 }
 
-// TopControl is the connection to the control plane.
+// ControlPlaneStatus describes the connection to istiod.
 type ControlPlaneStatus struct {
 	Connected bool      `json:"connected"`
 	Since     time.Time `json:"since"`
-	// Error is why it was last without one.
+	// Error is the last connection error. It is set only while disconnected.
 	Error string `json:"error,omitempty"`
 }
 
-// TopPolicy is how often a policy has decided; see metrics.Decisions.
+// A PolicyDecisionCount is the number of times that a policy produced a given
+// result. See metrics.Decisions.
 type PolicyDecisionCount struct {
 	Policy      string `json:"policy"`
 	Action      string `json:"action"`
@@ -55,7 +62,8 @@ type PolicyDecisionCount struct {
 	Decisions   uint64 `json:"decisions"`
 }
 
-// topPage answers /top, and so keeps the counting of routes on for another half minute.
+// serveTop serves /top. Each request keeps route counting enabled for another
+// 30 seconds.
 func (s *Server) serveTop(w http.ResponseWriter, _ *http.Request) {
 	t := TopSnapshot{
 		Node: s.sources.Node().GetId(), Policies: []PolicyDecisionCount{}, Failures: s.sources.Failures().All(),

@@ -8,9 +8,11 @@ import (
 	"strings"
 )
 
-// assets are the page at /, which people look at: index.html is filled in here, and the script asks the other pages for figures.
+// uiAssets holds the files of the admin UI at /. The server fills in
+// index.html, and the scripts fetch their data from the other endpoints.
 //
-// A template would do it with fewer words. But a program that links package text/template keeps every method of every type, which a template might call: 8 MB here.
+// A template would be more concise, but linking text/template keeps every
+// method of every type in the binary, which would add 8 MB.
 //
 //go:embed page
 var uiAssets embed.FS
@@ -18,13 +20,14 @@ var uiAssets embed.FS
 //go:embed page/index.html
 var indexHTML string
 
-// parts are the files that index.html asks for.
+// uiAssetNames lists the files that index.html loads.
 var uiAssetNames = []string{
 	"page.css", "page.js", "dom.js", "format.js", "model.js", "view.js", "charts.js", "map.js", "problems.js",
 	"requests.js", "services.js", "status.js",
 }
 
-// policy lets the page load nothing but its own parts, so that a text that got into it as HTML could do nothing either.
+// contentSecurityPolicy lets the admin UI load only its own assets, so that a
+// string injected as HTML cannot do harm.
 const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; " +
 	"img-src data:; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 
@@ -32,7 +35,7 @@ func (s *Server) serveHelp(w http.ResponseWriter, _ *http.Request) {
 	writeResponse(w, http.StatusOK, contentTypeText, "admin commands are:\n"+s.helpText())
 }
 
-// help lists the pages, one per line.
+// helpText returns the list of admin endpoints, one per line.
 func (s *Server) helpText() string {
 	var b strings.Builder
 	b.WriteString("  /: Admin home page\n")
@@ -46,7 +49,7 @@ func (s *Server) helpText() string {
 	return b.String()
 }
 
-// indexPage is what `istioctl dashboard proxy` opens.
+// serveIndex serves the admin UI, which "istioctl dashboard proxy" opens.
 func (s *Server) serveIndex(w http.ResponseWriter, _ *http.Request) {
 	writeIndex(w, podName(s.sources.Node().GetId()), s.state().String(), s.endpoints())
 }
@@ -69,7 +72,7 @@ func writeIndex(w http.ResponseWriter, name, state string, endpoints []adminEndp
 	writeResponse(w, http.StatusOK, contentTypeHTML, filled.Replace(indexHTML))
 }
 
-// asset answers with a file of the page.
+// assetHandler returns a handler that serves the named file of the admin UI.
 func assetHandler(name string) http.Handler {
 	kind := map[string]string{
 		".js": "text/javascript; charset=UTF-8", ".css": "text/css; charset=UTF-8",
@@ -80,7 +83,8 @@ func assetHandler(name string) http.Handler {
 	})
 }
 
-// podName is the part of a node's ID that people know: NAME.NAMESPACE of type~address~NAME.NAMESPACE~domain.
+// podName returns the NAME.NAMESPACE part of a node ID of the form
+// type~address~NAME.NAMESPACE~domain. It returns any other id unchanged.
 func podName(id string) string {
 	if parts := strings.Split(id, "~"); len(parts) == 4 {
 		return parts[2]

@@ -16,20 +16,24 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 )
 
-// resolver finds the messages in Anys for protojson, which fails on a type that it cannot find. A type that is not linked into this
-// program is given a stand-in that takes any bytes and shows as
+// A fallbackResolver resolves Any types for protojson, which would otherwise
+// fail on an unknown type. A type that is not linked in resolves to a
+// placeholder that accepts any bytes and is shown as
 //
-//	{"@type": "type.googleapis.com/…", "undecoded_bytes": 17, "undecoded_sha256": "9f86d0…"}
+//	{"@type": "type.googleapis.com/...", "undecoded_bytes": 17, "undecoded_sha256": "9f86d0..."}
 //
-// That is enough to tell that two proxies have the same, and no more: what is inside cannot be redacted field by field. No proto
-// has fields of these names, so that a reader that does know the type skips them.
+// This is enough to compare two proxies. The content is not shown, because it
+// cannot be redacted field by field. No proto has fields with these names, so a
+// reader that knows the type skips them.
 type fallbackResolver struct {
 	*protoregistry.Types
-	// only lists prefixes of the message names that are decoded; nil: all that are linked in.
+	// decodePrefixes lists the prefixes of the message names to decode. If it
+	// is nil, all linked types are decoded.
 	decodePrefixes []string
 }
 
-// depths are how much of a dump is decoded, most first: everything; the resources without their extensions; nothing of what came.
+// decodeLevels lists the decodePrefixes to try in order: all types, then
+// resources without their extensions, then only the admin API's own messages.
 var decodeLevels = [][]string{nil, {"envoy.admin.v3.", "envoy.config."}, {"envoy.admin.v3."}}
 
 func (r fallbackResolver) FindMessageByURL(url string) (protoreflect.MessageType, error) {
@@ -43,7 +47,8 @@ func (r fallbackResolver) FindMessageByURL(url string) (protoreflect.MessageType
 	return undecodedType(), nil
 }
 
-// undecodedType is made when it is first needed, which in most proxies is never.
+// undecodedType returns the placeholder message type. It is created on first
+// use, because most proxies never need it.
 var undecodedType = sync.OnceValue(func() protoreflect.MessageType {
 	file, err := protodesc.NewFile(&descriptorpb.FileDescriptorProto{
 		Name: proto.String("undecoded.proto"), Package: proto.String("waypoint.admin"), Syntax: proto.String("proto3"),
@@ -76,7 +81,8 @@ func (t undecodedMessageType) New() protoreflect.Message {
 	return undecodedMessage{t.MessageType.New()}
 }
 
-// undecoded is a message that describes the bytes which it is decoded from, whatever they are.
+// An undecodedMessage is a placeholder message. Unmarshaling any bytes into it
+// records their size and SHA-256 digest.
 type undecodedMessage struct{ protoreflect.Message }
 
 func (u undecodedMessage) ProtoReflect() protoreflect.Message   { return u }
@@ -88,7 +94,7 @@ func (u undecodedMessage) describe(in protoiface.UnmarshalInput) (protoiface.Unm
 	fields := u.Descriptor().Fields()
 	sum := sha256.Sum256(in.Buf)
 	u.Set(fields.ByNumber(1),
-		protoreflect.ValueOfUint32(uint32(len(in.Buf)))) //nolint:gosec // a gRPC message has less than 4 GiB
+		protoreflect.ValueOfUint32(uint32(len(in.Buf)))) // a gRPC message is under 4 GiB
 	u.Set(fields.ByNumber(2), protoreflect.ValueOfString(hex.EncodeToString(sum[:])))
 	return protoiface.UnmarshalOutput{Flags: protoiface.UnmarshalInitialized}, nil
 }

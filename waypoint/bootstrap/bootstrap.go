@@ -23,113 +23,147 @@ import (
 	meshv1 "istio.io/api/mesh/v1alpha1"
 )
 
-// Options are the inputs of [Load].
+// Options holds the inputs of [Load].
 type Options struct {
-	Args    []string // after the program name, e.g. "proxy", "waypoint", "--domain", …
-	Env     []string // as os.Environ
-	RootDir string   // directory that stands for "/"; "" means "."
-	// Version of this program, major.minor.patch, for the node's build version.
+	Args    []string // command line without the program name
+	Env     []string // in the format of os.Environ
+	RootDir string   // used in place of "/"; default "."
+	// Version is the gowaypoint version as major.minor.patch. It is reported as
+	// the xDS node's build version.
 	Version string
-	// Interfaces returns the addresses of the network interfaces; nil asks the operating system.
+	// Interfaces returns the addresses of the network interfaces. If it is nil,
+	// net.InterfaceAddrs is used.
 	Interfaces func() ([]net.Addr, error)
 }
 
-// Bootstrap is everything that is known at start. It is not changed after Load.
+// Bootstrap holds all settings that are known at startup. It is not modified
+// after [Load] returns.
 type Bootstrap struct {
 	Flags       Flags
 	RootDir     string
 	Node        *corev3.Node
-	Labels      map[string]string // of the pod, without pod-template-hash
+	Labels      map[string]string // pod labels, without pod-template-hash
 	Annotations map[string]string
-	IPs         []netip.Addr // first: the one in the node ID; never empty
+	IPs         []netip.Addr // never empty; the node ID uses the first
 	ProxyConfig *meshv1.ProxyConfig
 
 	Discovery DiscoveryConfig
 	Identity  identity.SourceConfig
-	// ExtraAnchors are the PEM roots of ProxyConfig.caCertificatesPem, for identity.Store.SetExtraAnchors.
+	// ExtraTrustAnchors holds the PEM root certificates from
+	// ProxyConfig.caCertificatesPem, for identity.Store.SetExtraAnchors.
 	ExtraTrustAnchors []string
-	// FileDebounce (FILE_DEBOUNCE_DURATION, 100 ms) for identity.StoreOptions.Debounce.
+	// FileDebounce is the value for identity.StoreOptions.Debounce
+	// (FILE_DEBOUNCE_DURATION, default 100 ms).
 	FileDebounce time.Duration
-	// CompliancePolicy (COMPLIANCE_POLICY): "", "fips-140-2", "fips-140-3" or "pqc". istiod puts its
-	// demands into the TLS contexts; this is for connections of our own.
+	// CompliancePolicy is "", "fips-140-2", "fips-140-3" or "pqc"
+	// (COMPLIANCE_POLICY). It applies to the proxy's own connections; for other
+	// traffic, istiod puts the requirements into the TLS contexts.
 	CompliancePolicy string
 
 	Ports Ports
 	Drain DrainConfig
 	Stats StatsConfig
-	// Concurrency is the number of threads to use (GOMAXPROCS); 0: all. From --concurrency, ProxyConfig, or
-	// ISTIO_CPU_LIMIT, which keeps a pod with two CPUs on a large machine from being throttled.
+	// Concurrency is the value for GOMAXPROCS, or 0 to use all CPUs. It is
+	// taken from --concurrency, ProxyConfig or ISTIO_CPU_LIMIT. The last keeps
+	// a pod with two CPUs on a large machine from being throttled.
 	Concurrency int
-	// LogReasons (GOWAYPOINT_ACCESS_LOG_REASON, in ProxyConfig.proxyMetadata or the environment): see waypoint.Config.LogReasons.
+	// LogReasons is the value for waypoint.Config.LogDenialReasons
+	// (GOWAYPOINT_ACCESS_LOG_REASON). Like all GOWAYPOINT_ settings, it can be
+	// set in the environment or in ProxyConfig.proxyMetadata.
 	LogReasons bool
-	// InsecureRegistries (WASM_INSECURE_REGISTRIES, separated by commas): see waypoint.Config.InsecureRegistries.
+	// InsecureRegistries is the value for waypoint.Config.InsecureRegistries
+	// (WASM_INSECURE_REGISTRIES, comma-separated).
 	InsecureRegistries []string
-	// WasmBlockedRanges (BLOCKED_CIDRS_IN_WASM_FETCH) are never dialed to fetch a module.
+	// WasmBlockedRanges (BLOCKED_CIDRS_IN_WASM_FETCH) are never dialed to fetch
+	// a module.
 	WasmBlockedRanges []netip.Prefix
-	// WasmMaxBytes (ISTIO_WASM_MAX_BINARY_SIZE_BYTES) limits the size of a module. 0 selects the default.
+	// WasmMaxBytes (ISTIO_WASM_MAX_BINARY_SIZE_BYTES) limits the size of a
+	// module. 0 selects the default.
 	WasmMaxBytes int64
-	// QuietFailures (GOWAYPOINT_LOG_FAILURES=false, in the same places): see waypoint.Config.QuietFailures.
+	// DisableFailureLog is true if GOWAYPOINT_LOG_FAILURES is false. See
+	// waypoint.Config.DisableFailureLog.
 	DisableFailureLog bool
-	// Life is that of HBONE connections (GOWAYPOINT_MAX_CONNECTION_AGE, _MAX_CONNECTION_STREAMS and _CONNECTION_JITTER, from the
-	// same places): see waypoint.Config.Life.
+	// ConnectionLifetime limits the lifetime of HBONE connections
+	// (GOWAYPOINT_MAX_CONNECTION_AGE, GOWAYPOINT_MAX_CONNECTION_STREAMS and
+	// GOWAYPOINT_CONNECTION_JITTER). See waypoint.Config.ConnectionLifetime.
 	ConnectionLifetime compiled.ConnectionLifetime
-	// MaxConnections is how many connections clients may have open; 0: any number. From ProxyConfig's
-	// connectionSettings.globalDownstreamConnectionLimit, else ISTIO_META_GLOBAL_DOWNSTREAM_MAX_CONNECTIONS, else the runtime value
-	// overload.global_downstream_max_connections. See waypoint.Config.MaxConnections.
+	// MaxConnections limits the number of open downstream connections. Zero
+	// means no limit. It is taken from ProxyConfig's
+	// connectionSettings.globalDownstreamConnectionLimit, else from
+	// ISTIO_META_GLOBAL_DOWNSTREAM_MAX_CONNECTIONS, else from the runtime value
+	// overload.global_downstream_max_connections. See
+	// waypoint.Config.MaxConnections.
 	MaxConnections int
-	// Gateways (GOWAYPOINT_TRUSTED_GATEWAYS, from the same places; separated by commas): see waypoint.Config.Gateways.
+	// TrustedGateways holds the comma-separated identities in
+	// GOWAYPOINT_TRUSTED_GATEWAYS. See waypoint.Config.TrustedGateways.
 	TrustedGateways compiled.IdentityPatterns
-	// AllowedNames (GOWAYPOINT_DYNAMIC_DNS_ALLOW, from the same places) and NodeIP (HOST_IP, not valid if it is not set) are for
-	// waypoint.Config.Reach.
+	// DynamicDNSAllowedRanges (GOWAYPOINT_DYNAMIC_DNS_ALLOW) and NodeIP
+	// (HOST_IP) determine which addresses a client-chosen host name may resolve
+	// to. NodeIP is invalid if HOST_IP is not set. See
+	// waypoint.Config.DialPolicy.
 	DynamicDNSAllowedRanges []netip.Prefix
 	NodeIP                  netip.Addr
 
-	// Reports lists what is set and not honoured, sorted by field.
+	// Reports lists the settings that are set but not supported, sorted by
+	// name.
 	Reports []SettingReport
 }
 
-// Discovery says how to reach istiod's xDS server.
+// DiscoveryConfig specifies how to connect to istiod's xDS server.
 type DiscoveryConfig struct {
-	Address    string // host:port; ProxyConfig.discoveryAddress
-	ServerName string // in istiod's certificate: ISTIOD_SAN, else the host; localhost means istiod.istio-system.svc
-	Plaintext  bool   // controlPlaneAuthPolicy NONE
-	// SendTokenInPlaintext (XDS_AUTH_PLAINTEXT) sends the bearer token although there is no TLS.
+	Address string // host:port from ProxyConfig.discoveryAddress
+	// ServerName is the name expected in istiod's certificate. It is ISTIOD_SAN
+	// or else the host of Address, with localhost replaced by
+	// istiod.istio-system.svc.
+	ServerName string
+	Plaintext  bool // controlPlaneAuthPolicy is NONE
+	// SendTokenInPlaintext sends the bearer token even without TLS
+	// (XDS_AUTH_PLAINTEXT).
 	SendTokenInPlaintext bool
-	// RootCA (XDS_ROOT_CA) is a file or "SYSTEM"; "" means ./etc/certs/root-cert.pem where that is mounted, else
-	// ./var/run/secrets/istio/root-cert.pem.
+	// RootCA is a file path or "SYSTEM" (XDS_ROOT_CA). If it is empty,
+	// ./etc/certs/root-cert.pem is used if it is mounted, and
+	// ./var/run/secrets/istio/root-cert.pem otherwise.
 	RootCA string
-	// TokenFile is the bearer token's file, read for each call. TokenOptional (JWT_POLICY: none) goes without when it is not there.
+	// TokenFile contains the bearer token, and is read for each call. If
+	// TokenOptional is true (for example with JWT_POLICY=none), calls are made
+	// without a token when the file is missing.
 	TokenFile         string
 	TokenOptional     bool
-	ClusterID         string            // metadata `clusterid`
-	Headers           map[string]string // further metadata, XDS_HEADER_*
-	KeepaliveInterval time.Duration     // GRPC_KEEPALIVE_INTERVAL, 30 s
-	KeepaliveTimeout  time.Duration     // GRPC_KEEPALIVE_TIMEOUT, 10 s
+	ClusterID         string            // sent as the gRPC metadata "clusterid"
+	Headers           map[string]string // extra gRPC metadata, from XDS_HEADER_*
+	KeepaliveInterval time.Duration     // GRPC_KEEPALIVE_INTERVAL; default 30 s
+	KeepaliveTimeout  time.Duration     // GRPC_KEEPALIVE_TIMEOUT; default 10 s
 }
 
-// Ports on which the waypoint listens besides what xDS says.
+// Ports holds the ports on which the waypoint listens in addition to its xDS
+// listeners.
 type Ports struct {
-	Admin      int // 15000, loopback only: istioctl port-forwards here
-	Status     int // 15020: merged metrics, readiness of the agent
-	Health     int // 15021: /healthz/ready for the kubelet (ENVOY_STATUS_PORT)
-	Prometheus int // 15090: the proxy's metrics (ENVOY_PROMETHEUS_PORT)
+	Admin      int // 15000; loopback only, used by istioctl
+	Status     int // 15020; merged metrics and agent readiness
+	Health     int // 15021; kubelet probe (ENVOY_STATUS_PORT)
+	Prometheus int // 15090; proxy metrics (ENVOY_PROMETHEUS_PORT)
 }
 
-// Drain says how to end after SIGTERM.
+// DrainConfig specifies how the proxy shuts down after SIGTERM.
 type DrainConfig struct {
-	// Termination (ProxyConfig.terminationDrainDuration, 5 s) is how long to serve on, unless ExitOnZero.
+	// Termination is how long the proxy keeps serving, unless ExitOnZero is set
+	// (ProxyConfig.terminationDrainDuration, default 5 s).
 	Termination time.Duration
-	// ExitOnZero (EXIT_ON_ZERO_ACTIVE_CONNECTIONS) waits until no connection is left instead.
+	// ExitOnZero makes the proxy wait until no connections remain, instead of
+	// for Termination (EXIT_ON_ZERO_ACTIVE_CONNECTIONS).
 	ExitOnZero bool
-	// Minimum (MINIMUM_DRAIN_DURATION, 5 s) passes before connections are counted: clients that have not
-	// yet seen the endpoint go are still coming.
+	// Minimum is how long to wait before counting connections
+	// (MINIMUM_DRAIN_DURATION, default 5 s). Clients that have not yet seen the
+	// endpoint's removal still connect during this time.
 	Minimum time.Duration
 }
 
-// istiodHost stands in when istiod is reached through localhost (a port-forward in development).
+// defaultIstiodHost is the server name to expect when istiod is reached through
+// localhost, such as by a port-forward during development.
 const defaultIstiodHost = "istiod.istio-system.svc"
 
-// Load works out the bootstrap. Errors are settings without which the waypoint must not run.
+// Load reads the bootstrap settings from the inputs in o. It returns an error
+// only for settings that must prevent the waypoint from starting.
 func Load(o Options) (*Bootstrap, error) {
 	flags, flagReports, err := ParseFlags(o.Args)
 	if err != nil {
@@ -191,13 +225,15 @@ func (b *Bootstrap) readPodInfo(env envReader) error {
 	// ISTIO_METAJSON_LABELS has lower precedence than the pod's own labels.
 	b.Labels = map[string]string{}
 	var static map[string]any
-	_ = json.Unmarshal([]byte(env.vars["ISTIO_METAJSON_LABELS"]), &static) // what is no object is reported with the metadata
+	// newNode reports invalid JSON.
+	_ = json.Unmarshal([]byte(env.vars["ISTIO_METAJSON_LABELS"]), &static)
 	for k, v := range static {
 		if text, ok := v.(string); ok {
 			b.Labels[k] = text
 		}
 	}
-	delete(labels, "pod-template-hash") // changes with each rollout and means nothing to istiod
+	// It changes with each rollout, and istiod does not use it.
+	delete(labels, "pod-template-hash")
 	maps.Copy(b.Labels, labels)
 	if b.Annotations, err = readPodInfo(b.RootDir, "annotations"); err != nil {
 		return err
@@ -210,7 +246,8 @@ func (b *Bootstrap) readPodInfo(env envReader) error {
 	return nil
 }
 
-// buildProxyConfig merges the sources in the order that the package comment gives.
+// buildProxyConfig sets b.ProxyConfig by merging its sources in the order given
+// in the package comment.
 func (b *Bootstrap) buildProxyConfig(env envReader) error {
 	pc := defaultProxyConfig()
 	b.ProxyConfig = pc
@@ -245,7 +282,7 @@ func (b *Bootstrap) buildProxyConfig(env envReader) error {
 		if err != nil {
 			return fmt.Errorf("invalid annotation status.sidecar.istio.io/port %q: must be a port number", v)
 		}
-		pc.StatusPort = int32(port) //nolint:gosec // parsed as 16 bits
+		pc.StatusPort = int32(port) // parsed as 16 bits
 	}
 	if c, ok := pc.GetClusterName().(*meshv1.ProxyConfig_ServiceCluster); ok &&
 		(c.ServiceCluster == "" || c.ServiceCluster == defaultServiceCluster) {
@@ -253,9 +290,10 @@ func (b *Bootstrap) buildProxyConfig(env envReader) error {
 	}
 	switch limit := env.getInt("ISTIO_CPU_LIMIT", 0); {
 	case b.Flags.Concurrency > 0:
-		pc.Concurrency = wrapperspb.Int32(int32(min(b.Flags.Concurrency, 1<<16))) //nolint:gosec // bounded
+		// Fits in an int32.
+		pc.Concurrency = wrapperspb.Int32(int32(min(b.Flags.Concurrency, 1<<16)))
 	case pc.GetConcurrency().GetValue() == 0 && limit > 0:
-		pc.Concurrency = wrapperspb.Int32(int32(min(limit, 1<<16))) //nolint:gosec // bounded
+		pc.Concurrency = wrapperspb.Int32(int32(min(limit, 1<<16))) // fits in an int32
 	}
 	return validateProxyConfig(pc)
 }
@@ -280,8 +318,9 @@ func validateProxyConfig(pc *meshv1.ProxyConfig) error {
 	return nil
 }
 
-// instanceIPs returns the pod's addresses: INSTANCE_IP first, then those of the interfaces that are neither
-// loopback nor link-local, without repeats.
+// instanceIPs returns the pod's addresses without duplicates. The list starts
+// with first, the value of INSTANCE_IP, and continues with the interface
+// addresses that are neither loopback nor link-local.
 func instanceIPs(first string, interfaces func() ([]net.Addr, error)) ([]netip.Addr, error) {
 	var out []netip.Addr
 	if first != "" {

@@ -21,7 +21,7 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the expected output in testdata")
 
-// section is one `-- name --` part of a fixture.
+// A fixtureSection is one "-- name --" part of a fixture.
 type fixtureSection struct{ name, text string }
 
 func parseFixture(text string) (out []fixtureSection) {
@@ -36,8 +36,10 @@ func parseFixture(text string) (out []fixtureSection) {
 	return out
 }
 
-// Each fixture in testdata begins with prose; sections `args` (one per line) and `env` and any file, by its
-// path under the root, are input; `node`, `settings`, `reports` or `error` are the expected output.
+// TestFixtures runs the fixtures in testdata. Each starts with a description.
+// The input sections are "args" (one argument per line), "env", and files named
+// by their path under the root. The expected output is in "node", "settings"
+// and "reports", or in "error".
 func TestFixtures(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
@@ -98,7 +100,8 @@ func TestFixtures(t *testing.T) {
 func renderBootstrap(t *testing.T, o Options) string {
 	b, err := Load(o)
 	if err != nil {
-		return "-- error --\n" + strings.ReplaceAll(err.Error(), "\u00a0", " ") + "\n" // protobuf's errors vary their spaces on purpose
+		// Protobuf deliberately varies these spaces.
+		return "-- error --\n" + strings.ReplaceAll(err.Error(), "\u00a0", " ") + "\n"
 	}
 	js, err := protojson.Marshal(b.Node)
 	if err != nil {
@@ -133,7 +136,8 @@ func renderBootstrap(t *testing.T, o Options) string {
 	return out.String()
 }
 
-// canonical orders members and drops protojson's random spacing.
+// canonicalJSON sorts the object members of js and removes protojson's random
+// spacing.
 func canonicalJSON(t *testing.T, js []byte) []byte {
 	var v any
 	if err := json.Unmarshal(js, &v); err != nil {
@@ -146,7 +150,8 @@ func canonicalJSON(t *testing.T, js []byte) []byte {
 	return out
 }
 
-// A ProxyConfig field that a new version of the API adds must be decided here before it is shipped.
+// TestEveryProxyConfigFieldIsClassified verifies that a field added by a new
+// API version cannot be released without an entry in proxyConfigSupport.
 func TestEveryProxyConfigFieldIsClassified(t *testing.T) {
 	fields := (&meshv1.ProxyConfig{}).ProtoReflect().Descriptor().Fields()
 	known := map[string]bool{}
@@ -204,7 +209,8 @@ func TestParseFlags(t *testing.T) {
 	}
 }
 
-// Settings of ours come from the environment or from ProxyConfig, and one that makes no sense is reported.
+// TestGowaypointSettings verifies that GOWAYPOINT_ settings are read from the
+// environment and from ProxyConfig, and that invalid values are reported.
 func TestGowaypointSettings(t *testing.T) {
 	life := func(age time.Duration, streams uint32, jitter float64) compiled.ConnectionLifetime {
 		return compiled.ConnectionLifetime{Duration: age, MaxRequests: streams, Jitter: jitter}
@@ -253,7 +259,8 @@ func TestGowaypointSettings(t *testing.T) {
 	}
 }
 
-// The limit of connections has three names, the newest first.
+// TestMaxConnections verifies the three names of the connection limit, of which
+// the newest takes precedence.
 func TestMaxConnections(t *testing.T) {
 	const (
 		setting = `"connectionSettings":{"globalDownstreamConnectionLimit":7}`
@@ -283,7 +290,8 @@ func TestMaxConnections(t *testing.T) {
 	}
 }
 
-// withEnv loads the settings of a plain waypoint with one more environment variable.
+// loadWithEnv loads the settings of a minimal waypoint with one additional
+// environment variable.
 func loadWithEnv(t *testing.T, env string) *Bootstrap {
 	t.Helper()
 	b, err := Load(Options{
@@ -316,7 +324,8 @@ func TestTrustedGateways(t *testing.T) {
 	}
 }
 
-// An invalid range is reported, and does not unblock the others.
+// TestWasmFetchSettings verifies that an invalid blocked range is reported and
+// that the other ranges stay blocked.
 func TestWasmFetchSettings(t *testing.T) {
 	b := loadWithEnv(t, "BLOCKED_CIDRS_IN_WASM_FETCH=10.0.0.0/8, typo,fd00::/8")
 	reported := slices.ContainsFunc(b.Reports, func(r SettingReport) bool {

@@ -1,15 +1,21 @@
-// Package bootstrap works out what the waypoint knows about itself before it has spoken to istiod: who and
-// where it is, whom to ask, which ports to open and how to end. It takes the place of Istio's pilot-agent.
+// Package bootstrap loads the settings that the waypoint needs before it
+// connects to istiod: its identity and location, istiod's address, the ports to
+// open, and the shutdown behavior. It replaces the corresponding part of
+// Istio's pilot-agent.
 //
-// [Load] is a function of the command line, the environment and the mounted files; it opens no connection
-// and starts nothing, so that tests are text in, text out. Its sources, each overriding the one before, are
+// [Load] depends only on the command line, the environment and the mounted
+// files. It opens no connections and starts nothing, so tests can use text
+// fixtures. Each of the following sources overrides the previous ones:
+//  1. built-in defaults
+//  2. the --meshConfig file
+//  3. the PROXY_CONFIG environment variable
+//  4. the proxy.istio.io/config annotation
+//  5. the sidecar.istio.io/discoveryAddress and status.sidecar.istio.io/port
+//     annotations
+//  6. the command line
 //
-//	built-in defaults ← --meshConfig file ← env PROXY_CONFIG ← annotation proxy.istio.io/config
-//	← annotations sidecar.istio.io/discoveryAddress, status.sidecar.istio.io/port ← command line
-//
-// Nothing is ignored in silence: what is set and has no effect, or another effect than under Envoy, is in
-// [Bootstrap.Reports]. What would give the workload another identity, or another policy, than its operator
-// asked for is an error.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// No setting is ignored silently. [Bootstrap.Reports] lists each setting that
+// has no effect or behaves differently than with Envoy. A setting is an error
+// if ignoring it would give the workload a different identity or policy than
+// the operator intended.
 package bootstrap

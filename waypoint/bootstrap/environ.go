@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// environ reads typed settings. A value that does not parse is reported and the default taken, as Istio's
-// env package does.
+// An envReader reads typed values from environment variables. Like Istio's env
+// package, it reports a value that does not parse and uses the default instead.
 type envReader struct {
 	vars    map[string]string
 	reports *settingReports
@@ -61,7 +61,8 @@ func (e envReader) getPort(name string, def int) int {
 	})
 }
 
-// prefixed returns the variables whose name begins with prefix, without it.
+// withPrefix returns the variables whose names begin with prefix, keyed by the
+// rest of the name.
 func (e envReader) withPrefix(prefix string) map[string]string {
 	out := map[string]string{}
 	for k, v := range e.vars {
@@ -72,8 +73,9 @@ func (e envReader) withPrefix(prefix string) map[string]string {
 	return out
 }
 
-// notHonoured lists variables that Istio's agent reads and this program does not, with the values that
-// change nothing ("" alone if any set value matters).
+// unsupportedEnvVars lists the variables that Istio's agent reads and
+// gowaypoint does not. A variable is reported if it is set to a non-empty value
+// other than harmless.
 var unsupportedEnvVars = map[string]struct {
 	harmless string
 	warn     bool

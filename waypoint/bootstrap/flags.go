@@ -6,22 +6,28 @@ import (
 	"strings"
 )
 
-// Flags are the command line of `proxy waypoint`, with pilot-agent's names and defaults.
+// Flags holds the command line of "proxy waypoint". The flags have
+// pilot-agent's names and defaults.
 type Flags struct {
-	Role                   string // always "waypoint"
-	Domain                 string // --domain, part of the node ID: <namespace>.svc.<cluster domain>
-	MeshConfigFile         string // --meshConfig, default ./etc/istio/config/mesh
-	ServiceCluster         string // --serviceCluster, default istio-proxy
-	Concurrency            int    // --concurrency, 0: as ProxyConfig or the CPU limit says
-	ProxyLogLevel          string // --proxyLogLevel, default warning; may carry scope:level items
-	ProxyComponentLogLevel string // --proxyComponentLogLevel; the empty value is legal
-	LogOutputLevel         string // --log_output_level scope:level,…
+	Role string // always "waypoint"
+	// Domain is --domain, the last part of the node ID:
+	// <namespace>.svc.<cluster domain>.
+	Domain         string
+	MeshConfigFile string // --meshConfig, default ./etc/istio/config/mesh
+	ServiceCluster string // --serviceCluster, default istio-proxy
+	Concurrency    int    // --concurrency; 0 uses ProxyConfig or the CPU limit
+	// ProxyLogLevel is --proxyLogLevel, which defaults to warning. It may
+	// contain scope:level items.
+	ProxyLogLevel          string
+	ProxyComponentLogLevel string // --proxyComponentLogLevel; may be empty
+	LogOutputLevel         string // --log_output_level, as scope:level items
 	LogAsJSON              bool   // --log_as_json
 	OutlierLogPath         string // --outlierLogPath
 }
 
-// ParseFlags reads the arguments after the program name, with or without the leading `proxy`. Flags that
-// are not known are reported and skipped, as pilot-agent skips them: charts pass what newer versions need.
+// ParseFlags parses the arguments that follow the program name, with or without
+// a leading "proxy". Unknown flags are reported and skipped. pilot-agent also
+// skips them, because charts may pass flags that only newer versions support.
 func ParseFlags(args []string) (Flags, []SettingReport, error) {
 	f := Flags{
 		MeshConfigFile: "./etc/istio/config/mesh", ServiceCluster: defaultServiceCluster, ProxyLogLevel: "warning",

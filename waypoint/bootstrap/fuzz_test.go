@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// FuzzPodInfo: what Kubernetes writes of labels and annotations is read as it was, whatever is in them.
+// FuzzPodInfo verifies that arbitrary labels and annotations survive a round
+// trip through the downward API file format.
 func FuzzPodInfo(f *testing.F) {
 	f.Add("app", "web", "note", "a \"quoted\" one\nwith = lines\x00")
 	f.Add("", "", "a/b.c", "\xff")
@@ -17,7 +18,7 @@ func FuzzPodInfo(f *testing.F) {
 		var file strings.Builder
 		for k, v := range map[string]string{k1: v1, k2: v2} {
 			if strings.ContainsAny(k, "=\n") {
-				return // no such key is allowed
+				return // Kubernetes does not allow such a key
 			}
 			want[k] = v
 			fmt.Fprintf(&file, "%s=%q\n", k, v)
@@ -29,7 +30,8 @@ func FuzzPodInfo(f *testing.F) {
 	})
 }
 
-// FuzzLoad: no ProxyConfig, flag or setting makes the start panic: it works, or says what is wrong.
+// FuzzLoad verifies that Load never panics, and returns either settings or an
+// error for any ProxyConfig, flags and environment.
 func FuzzLoad(f *testing.F) {
 	f.Add(`{"concurrency": 2, "proxyMetadata": {"A": "b"}}`, "--serviceCluster x", "GOWAYPOINT_MAX_CONNECTION_AGE=1m")
 	f.Add(`discoveryAddress: istiod.istio-system.svc:15012`, "--log_output_level=default:debug",

@@ -8,23 +8,29 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-// Settings of ours: Istio's agent has none of these names. Each is an environment variable, or an entry of ProxyConfig.proxyMetadata,
-// which istiod puts into the environment of the pods that it makes.
+// The settings that are specific to gowaypoint and unknown to Istio's agent.
+// Each is read from the environment or from ProxyConfig.proxyMetadata, which
+// istiod copies into the environment of the pods that it deploys.
 const (
-	gowaypointEnvPrefix     = "GOWAYPOINT_"
-	envLogReasons           = gowaypointEnvPrefix + "ACCESS_LOG_REASON"
-	envLogFailures          = gowaypointEnvPrefix + "LOG_FAILURES"           // true unless it says false
-	envMaxConnectionAge     = gowaypointEnvPrefix + "MAX_CONNECTION_AGE"     // a duration such as 10m
+	gowaypointEnvPrefix = "GOWAYPOINT_"
+	envLogReasons       = gowaypointEnvPrefix + "ACCESS_LOG_REASON"
+	envLogFailures      = gowaypointEnvPrefix + "LOG_FAILURES" // default true
+	// A duration such as 10m.
+	envMaxConnectionAge     = gowaypointEnvPrefix + "MAX_CONNECTION_AGE"
 	envMaxConnectionStreams = gowaypointEnvPrefix + "MAX_CONNECTION_STREAMS" // a number
 	envConnectionJitter     = gowaypointEnvPrefix + "CONNECTION_JITTER"      // a percentage
-	envTrustedGateways      = gowaypointEnvPrefix + "TRUSTED_GATEWAYS"       // identities, separated by commas
-	envDynamicDNSAllow      = gowaypointEnvPrefix + "DYNAMIC_DNS_ALLOW"      // addresses and ranges such as 127.0.0.1,169.254.10.0/24
+	// comma-separated identities.
+	envTrustedGateways = gowaypointEnvPrefix + "TRUSTED_GATEWAYS"
+	// Such as 127.0.0.1,169.254.10.0/24.
+	envDynamicDNSAllow = gowaypointEnvPrefix + "DYNAMIC_DNS_ALLOW"
 )
 
-// defaultJitter spreads the ends of connections that began together, as after a rollout, over a fifth of their life.
+// defaultJitterPercent spreads the closing of connections that were opened
+// together, such as after a rollout, over a fifth of their lifetime.
 const defaultJitterPercent = 20
 
-// buildOwn reads the settings of ours.
+// readGowaypointEnv reads the GOWAYPOINT_ settings and the Wasm fetch settings
+// into b. The environment takes precedence over ProxyConfig.proxyMetadata.
 func (b *Bootstrap) readGowaypointEnv(env envReader) {
 	for name, value := range b.ProxyConfig.GetProxyMetadata() {
 		if strings.HasPrefix(name, gowaypointEnvPrefix) && env.vars[name] == "" {
@@ -48,14 +54,15 @@ func (b *Bootstrap) readGowaypointEnv(env envReader) {
 	b.ConnectionLifetime = compiled.ConnectionLifetime{
 		Duration: nonNegativeOrDefault(env, envMaxConnectionAge, env.getDuration(envMaxConnectionAge, 0), 0),
 		MaxRequests: uint32(min(nonNegativeOrDefault(env, envMaxConnectionStreams,
-			env.getInt(envMaxConnectionStreams, 0), 0), 1<<30)), //nolint:gosec // bounded on both sides
+			env.getInt(envMaxConnectionStreams, 0), 0), 1<<30)), // fits in a uint32
 		Jitter: nonNegativeOrDefault(env, envConnectionJitter,
 			env.getFloat(envConnectionJitter, defaultJitterPercent), defaultJitterPercent),
 	}
 }
 
-// buildWasmLimits reads the variables that restrict fetching in Istio's agent.
-// As there, an invalid range is reported and the other ranges still apply.
+// readWasmLimits reads the variables that restrict Wasm fetching in Istio's
+// agent. As in the agent, an invalid range is reported and the other ranges
+// still apply.
 func (b *Bootstrap) readWasmLimits(env envReader) {
 	const blocked, size = "BLOCKED_CIDRS_IN_WASM_FETCH", "ISTIO_WASM_MAX_BINARY_SIZE_BYTES"
 	for text := range strings.SplitSeq(env.vars[blocked], ",") {
@@ -69,7 +76,9 @@ func (b *Bootstrap) readWasmLimits(env envReader) {
 	b.WasmMaxBytes = int64(nonNegativeOrDefault(env, size, env.getInt(size, 0), 0))
 }
 
-// buildReach reads where names may lead that clients choose. HOST_IP is the node's address, which istiod has put into the pod's environment.
+// readDynamicDNSLimits reads the settings that control which addresses a
+// client-chosen host name may resolve to. HOST_IP is the node's address, which
+// istiod adds to the pod's environment.
 func (b *Bootstrap) readDynamicDNSLimits(env envReader) {
 	if a, err := netip.ParseAddr(env.vars["HOST_IP"]); err == nil {
 		b.NodeIP = a.Unmap()
@@ -91,7 +100,8 @@ func (b *Bootstrap) readDynamicDNSLimits(env envReader) {
 		})
 }
 
-// notNegative returns v, or def if it is negative, and reports that.
+// nonNegativeOrDefault returns v, the value of the named variable. If v is
+// negative, it reports the variable and returns def.
 func nonNegativeOrDefault[T time.Duration | int | float64](env envReader, name string, v, def T) T {
 	if v >= 0 {
 		return v

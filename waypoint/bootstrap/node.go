@@ -16,14 +16,17 @@ import (
 	meshv1 "istio.io/api/mesh/v1alpha1"
 )
 
-// IstioVersion is what the node advertises as ISTIO_VERSION unless the environment overrides it. istiod
-// gates what it generates by it: 1.28 and 1.29 bring Zipkin options and formatter span tags, 1.29.2 the
-// `istio.hashable_string` filter state, 1.30 the option not to propagate trace context. 1.32 passes all
-// of these gates and is the newest line that this program is tested with, so a gate that a later istiod
-// adds keeps off what we have not seen.
+// IstioVersion is the ISTIO_VERSION that the node advertises unless the
+// environment overrides it. istiod enables features by this version: 1.28 and
+// 1.29 add Zipkin options and formatter span tags, 1.29.2 adds the
+// istio.hashable_string filter state, and 1.30 adds the option not to propagate
+// trace context. Version 1.32 enables all of these and is the newest release
+// that gowaypoint is tested with, so features gated on later versions stay
+// disabled.
 const IstioVersion = "1.32.0"
 
-// Labels that decide what istiod sends.
+// The pod labels, and their values, that affect the configuration that istiod
+// sends.
 const (
 	gatewayNameLabel            = "gateway.networking.k8s.io/gateway-name"
 	managedLabel                = "gateway.istio.io/managed"
@@ -33,19 +36,25 @@ const (
 	legacyLocalityLabel         = "istio-locality"
 )
 
-// AllowNoGatewayName is the environment variable that turns [ErrNoGatewayName] into a report.
+// EnvAllowNoGatewayName is the environment variable that downgrades
+// [ErrNoGatewayName] to a warning.
 const EnvAllowNoGatewayName = "WAYPOINT_ALLOW_NO_GATEWAY_NAME"
 
-// ErrNoGatewayName is returned when the pod's labels lack the Gateway's name. istiod attaches policies
-// that have targetRefs by that label alone; without it, it drops them all without a word and the waypoint
-// would let through what they forbid. Envoy starts and does so. The label is looked for where istiod may
-// find it in our node: the pod's labels and ISTIO_METAJSON_LABELS. A waypoint that is really meant to run
-// without (selector policies only) sets WAYPOINT_ALLOW_NO_GATEWAY_NAME=true.
+// ErrNoGatewayName is returned by [Load] if the pod has no label with its
+// Gateway's name. istiod attaches policies with targetRefs only by that label.
+// Without it, istiod silently omits all of them, and the waypoint would allow
+// requests that they deny. Envoy starts anyway in this situation.
+//
+// The label may be set on the pod or in ISTIO_METAJSON_LABELS, the two places
+// where istiod can find it. To run without it, using only selector policies,
+// set WAYPOINT_ALLOW_NO_GATEWAY_NAME=true.
 var ErrNoGatewayName = errors.New("the pod has no label " + gatewayNameLabel +
 	", so istiod would skip every policy that targets this Gateway; set the label to the Gateway's name, or set " +
 	EnvAllowNoGatewayName + "=true to start anyway")
 
-// checkLabels enforces ErrNoGatewayName and reports the labels that change what istiod generates.
+// checkLabels returns [ErrNoGatewayName] if the Gateway name label is required
+// and missing. It also reports label values that change the configuration that
+// istiod generates.
 func checkLabels(labels map[string]string, env envReader) error {
 	if labels[gatewayNameLabel] == "" {
 		if !env.getBool(EnvAllowNoGatewayName, false) {
@@ -66,8 +75,9 @@ func checkLabels(labels map[string]string, env envReader) error {
 	return nil
 }
 
-// newNode builds the xDS node: ID `waypoint~<ip>~<pod>.<namespace>~<domain>` and the metadata by which
-// istiod recognises the waypoint (pkg/bootstrap/config.go in Istio).
+// newNode builds the xDS node. Its ID has the form
+// waypoint~<ip>~<pod>.<namespace>~<domain>, and its metadata lets istiod
+// recognize the waypoint. See pkg/bootstrap/config.go in Istio.
 func (b *Bootstrap) newNode(env envReader, version string) (*corev3.Node, error) {
 	name, namespace := env.vars["POD_NAME"], env.vars["POD_NAMESPACE"]
 	for key, v := range map[string]string{"POD_NAME": name, "POD_NAMESPACE": namespace, "--domain": b.Flags.Domain} {
@@ -85,8 +95,10 @@ func (b *Bootstrap) newNode(env envReader, version string) (*corev3.Node, error)
 	for k, v := range env.withPrefix("ISTIO_META_") {
 		meta[k] = v
 	}
-	// Each ISTIO_METAJSON_* holds an object whose members join the metadata; its own name is ignored.
-	// LABELS is special: Istio adds its members to the metadata as well, where a label could pose as a key.
+	// Each ISTIO_METAJSON_* variable holds an object whose members are added to
+	// the metadata; the variable's name is ignored. LABELS is an exception
+	// here. Istio also adds its members to the metadata, where a label could
+	// impersonate a metadata key.
 	for _, k := range slices.Sorted(maps.Keys(env.withPrefix("ISTIO_METAJSON_"))) {
 		text := env.vars["ISTIO_METAJSON_"+k]
 		var members map[string]any
@@ -119,7 +131,9 @@ func (b *Bootstrap) newNode(env envReader, version string) (*corev3.Node, error)
 	meta["INSTANCE_IPS"] = strings.Join(ips, ",")
 	meta["ENVOY_STATUS_PORT"] = b.Ports.Health
 	meta["ENVOY_PROMETHEUS_PORT"] = b.Ports.Prometheus
-	meta["METADATA_DISCOVERY"] = "true" // forced for waypoints, as a string: istiod's StringBool
+	// Waypoints always enable this. It is a string because istiod parses it as
+	// a StringBool.
+	meta["METADATA_DISCOVERY"] = "true"
 	meta["EXIT_ON_ZERO_ACTIVE_CONNECTIONS"] = fmt.Sprint(b.Drain.ExitOnZero)
 	meta["PILOT_SAN"] = []any{b.Discovery.ServerName}
 	if len(b.Labels) > 0 {
@@ -128,7 +142,7 @@ func (b *Bootstrap) newNode(env envReader, version string) (*corev3.Node, error)
 	if len(b.Annotations) > 0 {
 		meta["ANNOTATIONS"] = b.Annotations
 	}
-	// Its presence is what makes istiod list this proxy in proxy-status.
+	// istiod lists a proxy in proxy-status only if PROXY_CONFIG is present.
 	pc, err := protojson.Marshal(b.ProxyConfig)
 	if err != nil {
 		return nil, fmt.Errorf("encoding ProxyConfig for the node: %w", err)
@@ -154,7 +168,8 @@ func (b *Bootstrap) newNode(env envReader, version string) (*corev3.Node, error)
 	}, nil
 }
 
-// serviceCluster follows Istio's rules for node.cluster, which istiod uses as OpenTelemetry's service.name.
+// nodeClusterName returns node.cluster according to Istio's rules. istiod uses
+// it as the OpenTelemetry service.name.
 func nodeClusterName(pc *meshv1.ProxyConfig, labels map[string]string, workload, namespace string) string {
 	name := ""
 	switch c := pc.GetClusterName().(type) {
@@ -176,8 +191,10 @@ func nodeClusterName(pc *meshv1.ProxyConfig, labels map[string]string, workload,
 	return cmp.Or(labels["app"], workload, defaultServiceCluster) + "." + namespace
 }
 
-// locality reads the label topology.istio.io/locality (or istio-locality), whose parts are separated by
-// "/" or, because labels may not hold that, by ".". istiod prefers the Kubernetes node's labels.
+// localityFromLabels parses the label topology.istio.io/locality, or else
+// istio-locality. It returns nil if neither is set. The parts are separated by
+// "/", or by "." because label values cannot contain a slash. istiod prefers
+// the labels of the Kubernetes node.
 func localityFromLabels(labels map[string]string) *corev3.Locality {
 	text := cmp.Or(labels[localityLabel], labels[legacyLocalityLabel])
 	if text == "" {
@@ -190,7 +207,9 @@ func localityFromLabels(labels map[string]string) *corev3.Locality {
 	return &corev3.Locality{Region: parts[0], Zone: parts[1], SubZone: parts[2]}
 }
 
-// buildVersion is what istioctl version shows as the proxy's; nil when version is not major.minor.patch.
+// parseBuildVersion converts version to the build version that istioctl version
+// shows for the proxy. It returns nil if version is not in the form
+// major.minor.patch.
 func parseBuildVersion(version string) *corev3.Node_UserAgentBuildVersion {
 	var major, minor, patch uint32
 	if n, err := fmt.Sscanf(version, "%d.%d.%d", &major, &minor, &patch); err != nil || n != 3 {

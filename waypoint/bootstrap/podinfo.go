@@ -10,8 +10,9 @@ import (
 	"strings"
 )
 
-// parsePodInfo reads a downward-API file: one `key="escaped value"` per line, the value quoted as Go
-// quotes strings (Kubernetes prints it with %q). Lines without `=` are skipped.
+// parsePodInfo parses the content of a downward API file. Each line has the
+// form key="value", with the value quoted as a Go string (Kubernetes prints it
+// with %q). Lines without "=" are skipped.
 func parsePodInfo(text string) (map[string]string, error) {
 	out := map[string]string{}
 	for i, line := range strings.Split(text, "\n") {
@@ -28,7 +29,8 @@ func parsePodInfo(text string) (map[string]string, error) {
 	return out, nil
 }
 
-// readPodInfo reads ./etc/istio/pod/<name>; nil when the file does not exist.
+// readPodInfo reads the downward API file etc/istio/pod/<name> under root. It
+// returns nil, nil if the file does not exist.
 func readPodInfo(root, name string) (map[string]string, error) {
 	path := filepath.Join(root, "etc/istio/pod", name)
 	text, err := os.ReadFile(path)

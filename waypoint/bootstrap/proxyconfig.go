@@ -21,14 +21,17 @@ const (
 	defaultDiscoveryAddress = "istiod.istio-system.svc:15012"
 )
 
-// defaultProxyConfig holds Istio's built-in defaults (pkg/config/mesh).
+// defaultProxyConfig returns Istio's built-in ProxyConfig defaults
+// (pkg/config/mesh).
 func defaultProxyConfig() *meshv1.ProxyConfig {
 	return &meshv1.ProxyConfig{
-		ConfigPath:               "./etc/istio/proxy",
-		BinaryPath:               "/usr/local/bin/envoy",
-		ClusterName:              &meshv1.ProxyConfig_ServiceCluster{ServiceCluster: defaultServiceCluster},
-		DrainDuration:            durationpb.New(45 * time.Second), // Envoy --drain-time-s
-		TerminationDrainDuration: durationpb.New(5 * time.Second),  // enough for GOAWAY to move clients, short of the pod's 30 s
+		ConfigPath:    "./etc/istio/proxy",
+		BinaryPath:    "/usr/local/bin/envoy",
+		ClusterName:   &meshv1.ProxyConfig_ServiceCluster{ServiceCluster: defaultServiceCluster},
+		DrainDuration: durationpb.New(45 * time.Second), // Envoy's --drain-time-s
+		// This is long enough for GOAWAY to move clients, and shorter than the
+		// pod's 30 s grace period.
+		TerminationDrainDuration: durationpb.New(5 * time.Second),
 		ProxyAdminPort:           15000,
 		ControlPlaneAuthPolicy:   meshv1.AuthenticationPolicy_MUTUAL_TLS,
 		DiscoveryAddress:         defaultDiscoveryAddress,
@@ -37,9 +40,11 @@ func defaultProxyConfig() *meshv1.ProxyConfig {
 	}
 }
 
-// mergeProxyConfig applies a YAML or JSON ProxyConfig to dst. Fields that are present replace whole, lists
-// and messages included; proxyMetadata and proxyHeaders are merged one level deeper, as Istio does.
-// Unknown fields are reported under source: a newer control plane may know more.
+// mergeProxyConfig applies the YAML or JSON ProxyConfig in text to dst. A field
+// that is present replaces the whole field of dst, even a list or a message. As
+// in Istio, proxyMetadata and proxyHeaders are merged one level deeper. Unknown
+// fields are reported with source rather than rejected, because the control
+// plane may be newer.
 func mergeProxyConfig(dst *meshv1.ProxyConfig, source string, text []byte, rep *settingReports) error {
 	js, err := yaml.YAMLToJSON(text)
 	if err != nil {
@@ -65,7 +70,7 @@ func mergeProxyConfig(dst *meshv1.ProxyConfig, source string, text []byte, rep *
 			to.Clear(fd)
 			continue
 		}
-		to.Set(fd, from.Get(fd)) // also an explicit zero: the author wrote it
+		to.Set(fd, from.Get(fd)) // an explicit zero also overrides
 	}
 	if len(metadata) > 0 {
 		merged := maps.Clone(metadata)
@@ -80,7 +85,8 @@ func mergeProxyConfig(dst *meshv1.ProxyConfig, source string, text []byte, rep *
 	return nil
 }
 
-// meshDefaultConfig extracts defaultConfig from a mesh configuration file; nil when it has none.
+// meshDefaultConfig returns the defaultConfig of a mesh configuration file as
+// JSON, or nil if it has none.
 func meshDefaultConfig(text []byte) ([]byte, error) {
 	var mesh struct {
 		DefaultConfig json.RawMessage `json:"defaultConfig"`
@@ -98,7 +104,8 @@ func fieldByJSONName(d protoreflect.MessageDescriptor, name string) protoreflect
 	return d.Fields().ByTextName(name)
 }
 
-// reportUnknown reports members of a JSON object that its message does not have.
+// reportUnknownFields recursively reports the members of the JSON object js
+// that are not fields of the message type d.
 func reportUnknownFields(js []byte, d protoreflect.MessageDescriptor, source, path string, rep *settingReports) {
 	var members map[string]json.RawMessage
 	if json.Unmarshal(js, &members) != nil { // a well-known type in scalar form
@@ -123,8 +130,10 @@ func reportUnknownFields(js []byte, d protoreflect.MessageDescriptor, source, pa
 	}
 }
 
-// proxyConfigFate says what becomes of each ProxyConfig field: "" honoured here or by what istiod makes of
-// it; otherwise why it has no effect. A test demands an entry for every field of the message.
+// proxyConfigSupport describes how each ProxyConfig field is handled. An empty
+// reason means that the proxy or istiod applies the field. Otherwise it
+// explains why the field has no effect. A test requires an entry for every
+// field.
 var proxyConfigSupport = map[string]struct {
 	reason string
 	warn   bool
@@ -141,9 +150,9 @@ var proxyConfigSupport = map[string]struct {
 	"proxy_stats_matcher":                 {},
 	"extra_stat_tags":                     {},
 	"ca_certificates_pem":                 {},
-	"proxy_headers":                       {}, // istiod puts it into the HCM
-	"image":                               {}, // used by istiod when it makes the pod
-	"mesh_id":                             {}, // reaches istiod in PROXY_CONFIG
+	"proxy_headers":                       {}, // istiod applies it to the connection manager
+	"image":                               {}, // istiod uses it to deploy the pod
+	"mesh_id":                             {}, // sent to istiod in PROXY_CONFIG
 	"config_path":                         {reason: "gowaypoint does not run Envoy"},
 	"binary_path":                         {reason: "gowaypoint does not run Envoy"},
 	"stat_name_length":                    {reason: "stat names are never truncated"},
@@ -192,16 +201,19 @@ var proxyConfigSupport = map[string]struct {
 	"file_flush_interval":    {reason: "access log lines are written immediately"},
 	"file_flush_min_size_kb": {reason: "access log lines are written immediately"},
 	"stats_compression":      {reason: "compression depends on the scraper's Accept-Encoding header"},
-	"connection_settings":    {}, // istiod puts it into listeners; see maxConnections for the rest
+	"connection_settings":    {}, // applied by istiod and readMaxConnections
 }
 
-// What Envoy's overload manager is told at start, in the names that there were before connectionSettings.
+// The names of the downstream connection limit that predate connectionSettings.
+// Istio passes the limit to Envoy's overload manager at startup.
 const (
-	metaMaxConnections    = "ISTIO_META_GLOBAL_DOWNSTREAM_MAX_CONNECTIONS" // in proxyMetadata, or the environment
-	runtimeMaxConnections = "overload.global_downstream_max_connections"   // in runtimeValues
+	// In proxyMetadata or the environment.
+	metaMaxConnections    = "ISTIO_META_GLOBAL_DOWNSTREAM_MAX_CONNECTIONS"
+	runtimeMaxConnections = "overload.global_downstream_max_connections" // in runtimeValues
 )
 
-// maxConnections reads the limit of connections in the order in which Istio's agent does; 0: there is none.
+// readMaxConnections returns the downstream connection limit, or 0 if there is
+// none. It checks the sources in the same order as Istio's agent.
 func readMaxConnections(pc *meshv1.ProxyConfig, env envReader) int {
 	if n := pc.GetConnectionSettings().GetGlobalDownstreamConnectionLimit().GetValue(); n > 0 {
 		return int(n)
@@ -223,7 +235,8 @@ func readMaxConnections(pc *meshv1.ProxyConfig, env envReader) int {
 	return 0
 }
 
-// reportProxyConfig reports the fields that are set, differ from the default, and are not honoured.
+// reportProxyConfig reports the unsupported fields of pc that are set to a
+// non-default value.
 func reportProxyConfig(pc *meshv1.ProxyConfig, rep *settingReports) {
 	if _, has := pc.GetRuntimeValues()[runtimeMaxConnections]; has {
 		pc = proto.CloneOf(pc)
@@ -243,11 +256,14 @@ func reportProxyConfig(pc *meshv1.ProxyConfig, rep *settingReports) {
 	})
 }
 
-// valueText prints a field's value as compact JSON.
+// formatFieldValue formats the value v of the ProxyConfig field fd as compact
+// JSON. A string is returned without quotes.
 func formatFieldValue(fd protoreflect.FieldDescriptor, v protoreflect.Value) string {
 	one := (&meshv1.ProxyConfig{}).ProtoReflect()
 	one.Set(fd, v)
-	var members map[string]any // protojson varies its spacing on purpose; reports are compared
+	// Re-encode the value, because protojson deliberately varies its spacing
+	// and reports are compared.
+	var members map[string]any
 	js, err := protojson.Marshal(one.Interface())
 	if err != nil || json.Unmarshal(js, &members) != nil {
 		return "(set)"

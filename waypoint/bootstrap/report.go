@@ -1,11 +1,15 @@
 package bootstrap
 
-// Report names a setting that does not do what it does under Istio's agent and Envoy.
+// A SettingReport describes a startup setting that behaves differently than
+// with Istio's agent and Envoy.
 type SettingReport struct {
-	Setting string `json:"setting"` // "env NAME", "flag --name", "annotation name", "ProxyConfig.path", "label name"
-	Value   string `json:"value"`   // as set; long values are cut
+	// Setting has the form "env NAME", "flag --name", "annotation name",
+	// "ProxyConfig.path" or "label name".
+	Setting string `json:"setting"`
+	Value   string `json:"value"` // truncated if it is long
 	Reason  string `json:"why"`
-	// Loud asks for a warning instead of an informational line: traffic, policy or secrets are affected.
+	// Warn is true if the difference affects traffic, policy or secrets, and
+	// should be logged as a warning rather than as information.
 	Warn bool `json:"loud"`
 }
 

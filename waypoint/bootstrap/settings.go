@@ -12,16 +12,19 @@ import (
 	meshv1 "istio.io/api/mesh/v1alpha1"
 )
 
-// projectedToken is where the kubelet keeps the pod's token for the audience istio-ca, relative to the root.
+// projectedTokenPath is where the kubelet mounts the pod's token for the
+// audience istio-ca, relative to the root directory.
 const projectedTokenPath = "var/run/secrets/tokens/istio-token"
 
-// mountedRoot is the root certificate that people mount for a CA of their own.
+// mountedRootCertPath is where users mount the root certificate of a custom CA.
 const mountedRootCertPath = "etc/certs/root-cert.pem"
 
-// buildIdentity fills Discovery and Identity, which share token, cluster ID and server name.
+// buildIdentity sets b.Discovery and b.Identity, which share the token, cluster
+// ID and server name.
 func (b *Bootstrap) buildIdentity(env envReader) error {
 	pc := b.ProxyConfig
-	// An absolute path, so that a relative root cannot be applied twice.
+	// Use an absolute path, so that a relative root directory cannot be applied
+	// twice.
 	token, err := filepath.Abs(filepath.Join(b.RootDir, projectedTokenPath))
 	if err != nil {
 		return err
@@ -31,7 +34,8 @@ func (b *Bootstrap) buildIdentity(env envReader) error {
 		env.reports.add(false, "env JWT_POLICY", policy,
 			"is deprecated and is treated as third-party-jwt, as in Istio 1.24 and later")
 	}
-	// With another policy, none for one, Istio's agent sends the token when there is one, and goes without when there is not.
+	// With any other policy, such as "none", Istio's agent sends the token if
+	// it exists and otherwise continues without it.
 	optional := policy != "third-party-jwt" && policy != "first-party-jwt"
 	if ca := env.getString("CA_PROVIDER", "Citadel"); ca != "Citadel" {
 		return fmt.Errorf("CA_PROVIDER %q is not supported: only Citadel (istiod's CA protocol) is; unset it or "+
@@ -57,7 +61,8 @@ func (b *Bootstrap) buildIdentity(env envReader) error {
 	default:
 		return fmt.Errorf("invalid COMPLIANCE_POLICY %q: must be fips-140-2, fips-140-3 or pqc", b.CompliancePolicy)
 	}
-	// ISTIOD_SAN is istiod's name. A CA of its own, such as cert-manager's istio-csr, has its own.
+	// ISTIOD_SAN applies only to istiod. A separate CA, such as cert-manager's
+	// istio-csr, has a different name.
 	caAddress, caName := env.vars["CA_ADDR"], ""
 	if caAddress == "" {
 		caAddress, caName = pc.GetDiscoveryAddress(), env.vars["ISTIOD_SAN"]
@@ -99,14 +104,16 @@ func (b *Bootstrap) buildIdentity(env envReader) error {
 	return nil
 }
 
-// serverName is the name that istiod's certificate must carry: override, else the host of address.
+// expectedServerName returns the name that the server's certificate must
+// contain: override if it is not empty, and otherwise the host of address. For
+// localhost, it returns [defaultIstiodHost].
 func expectedServerName(address, override string) string {
 	if override != "" {
 		return override
 	}
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {
-		return address // refused with a better message where the address is used
+		return address // rejected later with a better message
 	}
 	if host == "localhost" {
 		return defaultIstiodHost
@@ -114,27 +121,32 @@ func expectedServerName(address, override string) string {
 	return host
 }
 
-// Stats says which of Envoy's statistics are kept and how they are shaped.
+// StatsConfig specifies which Envoy statistics are exported, and how.
 type StatsConfig struct {
-	Asked            StatsInclusion       // what somebody wants beside those that Istio always keeps
-	Buckets          map[string][]float64 // histogram name prefix → bucket bounds
-	EvictionInterval time.Duration        // 0: never
-	LocalhostOnly    bool                 // METRICS_LOCALHOST_ACCESS_ONLY: 15090 on loopback
+	Asked            StatsInclusion       // requested in addition to Istio's defaults
+	Buckets          map[string][]float64 // bucket bounds by histogram name prefix
+	EvictionInterval time.Duration        // 0 disables eviction
+	// LocalhostOnly binds port 15090 to loopback
+	// (METRICS_LOCALHOST_ACCESS_ONLY).
+	LocalhostOnly bool
 }
 
-// Inclusion is patterns of the names of statistics.
+// StatsInclusion holds patterns that select Envoy statistics by name.
 type StatsInclusion struct {
 	Prefixes, Suffixes []string
-	Regexps            []string // of the whole name
+	Regexps            []string // must match the whole name
 }
 
-// newStats reads ProxyConfig.proxyStatsMatcher, or the annotations in its place. "{pod_ip}" in a pattern stands for each address of the pod.
-// extraStatTags needs no reading: labels that Telemetry resources add show whether or not they are listed, as from Istio's proxy.
+// readStatsConfig reads ProxyConfig.proxyStatsMatcher and the
+// sidecar.istio.io/stats annotations. A pattern that contains "{pod_ip}" is
+// expanded for each of the pod's addresses. extraStatTags is not read because,
+// as in Istio's proxy, labels added by Telemetry resources appear whether or
+// not they are listed.
 func (b *Bootstrap) readStatsConfig(rep *settingReports) StatsConfig {
 	const prefix = "sidecar.istio.io/"
 	pick := func(annotation string, list []string) (patterns []string) {
 		if v := b.Annotations[prefix+annotation]; v != "" {
-			list = strings.Split(v, ",") // instead of, not besides, ProxyConfig
+			list = strings.Split(v, ",") // replaces the ProxyConfig list
 		}
 		for _, pattern := range list {
 			if !strings.Contains(pattern, "{pod_ip}") {

@@ -11,19 +11,27 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// Binding is what a connection was made for, beside its endpoint. A request goes only on a connection with an equal Binding. Most
-// clusters have none, which is nil: all requests share their connections.
+// A Binding ties an upstream connection to a server name or a client, in
+// addition to its endpoint. A request may use only a connection with an equal
+// Binding. For most clusters the Binding is nil, and all requests share
+// connections.
 type Binding struct {
-	// Server is the name of the server that the client asked for, in lower case and without a port.
+	// ServerName is the host name that the client requested, in lowercase and
+	// without a port.
 	ServerName string
-	// SNI: Server is sent as the server name of TLS. Verify: the server's certificate has to have it.
+	// SendSNI specifies that ServerName is sent as the TLS server name.
+	// VerifyName specifies that the server's certificate must match ServerName.
 	SendSNI, VerifyName bool
-	// Client and Local are the two ends of the client's connection, for a PROXY header.
+	// Client and Local are the remote and local addresses of the downstream
+	// connection, which are sent in a PROXY protocol header.
 	Client, Local netip.AddrPort
 }
 
-// Bind returns the Binding of an HTTP request to the cluster. The name of the server is the request's authority, after rewrites of its
-// route, or the value of override_auto_sni_header. client and local are the ends of the client's connection.
+// BindRequest returns the Binding for the HTTP request q, or nil if the cluster
+// does not use bindings. The server name is the value of the header named by
+// override_auto_sni_header if present, and otherwise the request's authority
+// after route rewrites. client and local are the addresses of the downstream
+// connection.
 func (c *Cluster) BindRequest(q *message.Head, client, local netip.AddrPort) *Binding {
 	cfg := c.Config()
 	if !cfg.NeedsDedicatedConns() {
@@ -38,8 +46,10 @@ func (c *Cluster) BindRequest(q *message.Head, client, local netip.AddrPort) *Bi
 	return newBinding(cfg, authority, client, local)
 }
 
-// BindSession returns the Binding of a TCP session. It has no authority: the name of the server is that of the service. Envoy sends and
-// verifies none, so that with the roots of the system anybody's certificate would do.
+// BindSession returns the Binding for a TCP session, or nil if the cluster does
+// not use bindings. A session has no authority, so the service's host name is
+// used as the server name. Envoy neither sends nor verifies a name in this
+// case, so with the system roots it accepts any valid certificate.
 func (c *Cluster) BindSession(client, local netip.AddrPort) *Binding {
 	cfg := c.Config()
 	if !cfg.NeedsDedicatedConns() {
@@ -53,7 +63,8 @@ func newBinding(cfg *compiled.Cluster, authority string, client, local netip.Add
 	if cfg.AutoSNI || cfg.AutoSANValidation {
 		b.ServerName, _ = splitAuthority(authority)
 		_, err := netip.ParseAddr(b.ServerName)
-		b.SendSNI = cfg.AutoSNI && b.ServerName != "" && err != nil // an address is no server name (RFC 6066, 3)
+		// An IP is not a valid SNI (RFC 6066, 3).
+		b.SendSNI = cfg.AutoSNI && b.ServerName != "" && err != nil
 		b.VerifyName = cfg.AutoSANValidation
 	}
 	if cfg.SendsProxyHeader {
@@ -62,7 +73,9 @@ func newBinding(cfg *compiled.Cluster, authority string, client, local netip.Add
 	return b
 }
 
-// splitAuthority returns the host of an authority in lower case, without the brackets of an IPv6 address, and its port, "" if it has none.
+// splitAuthority splits an authority into its host and port. The host is in
+// lowercase and without IPv6 brackets. The port is empty if the authority has
+// none.
 func splitAuthority(authority string) (host, port string) {
 	host = authority
 	if end := strings.LastIndexByte(host, ']'); end > 0 && host[0] == '[' {
@@ -73,7 +86,8 @@ func splitAuthority(authority string) (host, port string) {
 	return strings.ToLower(host), port
 }
 
-// keep returns a copy for a connection, which lives longer than the request whose text b refers to.
+// clone returns a deep copy of b for a connection to keep. The connection
+// outlives the request whose memory b refers to.
 func (b *Binding) clone() *Binding {
 	if b == nil {
 		return nil
@@ -83,10 +97,12 @@ func (b *Binding) clone() *Binding {
 	return &own
 }
 
-// same tells whether a connection that was made for a may carry a request with b.
+// sameBinding reports whether a and b are equal, in which case a connection
+// created for a may carry a request with b.
 func sameBinding(a, b *Binding) bool { return a == b || a != nil && b != nil && *a == *b }
 
-// key is equal for equal Bindings, and empty for none.
+// poolKey returns a string that is equal for equal Bindings. It is empty for a
+// nil Binding.
 func (b *Binding) poolKey() string {
 	if b == nil {
 		return ""
@@ -104,7 +120,8 @@ func (b *Binding) poolKey() string {
 	return key
 }
 
-// names are those that the TLS handshake with an endpoint is about.
+// tlsOptions returns the server names to send and verify in the TLS handshake
+// with an endpoint that has the given hostname.
 func (b *Binding) tlsOptions(hostname string) identity.ConnectionOptions {
 	o := identity.ConnectionOptions{HostName: hostname}
 	if b != nil && b.SendSNI {
@@ -116,21 +133,23 @@ func (b *Binding) tlsOptions(hostname string) identity.ConnectionOptions {
 	return o
 }
 
-// proxySignature begins a PROXY header of version 2.
+// proxyV2Signature is the start of a version 2 PROXY protocol header.
 const proxyV2Signature = "\r\n\r\n\x00\r\nQUIT\n"
 
-// proxyHeader is the PROXY header (HAProxy's "The PROXY protocol", 2.1 and 2.2) that tells an endpoint of the client's connection. Without
-// a client, as on connections of this proxy's own, it says that the connection is the proxy's.
+// proxyProtocolHeader returns the PROXY protocol header that passes the
+// downstream addresses in b to an endpoint (HAProxy's "The PROXY protocol", 2.1
+// and 2.2). If b has no client, as on connections that the proxy opens for
+// itself, the header carries no addresses.
 func proxyProtocolHeader(v compiled.ProxyProtocol, b *Binding) []byte {
 	if b == nil || !b.Client.IsValid() || !b.Local.IsValid() {
 		if v == compiled.ProxyV1 {
 			return []byte("PROXY UNKNOWN\r\n")
 		}
-		return append([]byte(proxyV2Signature), 0x20, 0, 0, 0) // LOCAL, UNSPEC, nothing follows
+		return append([]byte(proxyV2Signature), 0x20, 0, 0, 0) // LOCAL, UNSPEC, length 0
 	}
 	from, to := b.Client.Addr().Unmap(), b.Local.Addr().Unmap()
 	v4 := from.Is4() && to.Is4()
-	if !v4 { // of two families both are written as IPv6
+	if !v4 { // mixed families are both sent as IPv6
 		from, to = netip.AddrFrom16(from.As16()), netip.AddrFrom16(to.As16())
 	}
 	if v == compiled.ProxyV1 {
@@ -148,7 +167,8 @@ func proxyProtocolHeader(v compiled.ProxyProtocol, b *Binding) []byte {
 	if v4 {
 		family = 0x11
 	}
-	header := append([]byte(proxyV2Signature), 0x21, family)               // PROXY
-	header = binary.BigEndian.AppendUint16(header, uint16(len(addresses))) //nolint:gosec // 12 or 36
+	// Version 2, PROXY command.
+	header := append([]byte(proxyV2Signature), 0x21, family)
+	header = binary.BigEndian.AppendUint16(header, uint16(len(addresses))) // the length is 12 or 36
 	return append(header, addresses...)
 }

@@ -19,7 +19,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// What auto_sni and auto_san_validation make of an authority.
+// TestTLSNamesFromAuthority verifies the SNI and the verified name that
+// auto_sni and auto_san_validation derive from an authority.
 func TestTLSNamesFromAuthority(t *testing.T) {
 	_, c := newSingleCluster(t, &compiled.Cluster{
 		AutoSNI: true, AutoSANValidation: true, SNIHeader: "x-name", Service: telemetry.Service{Host: "db.example.com"},
@@ -31,7 +32,7 @@ func TestTLSNamesFromAuthority(t *testing.T) {
 		{"192.0.2.1:443", "", "", "192.0.2.1"},
 		{"[2001:db8::1]:443", "", "", "2001:db8::1"},
 		{"[2001:db8::1]", "", "", "2001:db8::1"},
-		{"", "", "", ""}, // a name that no certificate has
+		{"", "", "", ""}, // matches no certificate
 	} {
 		q := &message.Head{Authority: e.authority}
 		if e.header != "" {
@@ -52,7 +53,8 @@ func TestTLSNamesFromAuthority(t *testing.T) {
 	}
 }
 
-// A connection that was made for one name carries no request for another, whichever protocol it speaks.
+// TestConnectionsAreBoundToServerName verifies that a connection opened for one
+// server name never carries a request for another, in both HTTP versions.
 func TestConnectionsAreBoundToServerName(t *testing.T) {
 	for _, version := range []message.Version{message.HTTP11, message.HTTP2} {
 		server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -69,7 +71,7 @@ func TestConnectionsAreBoundToServerName(t *testing.T) {
 					next = "h2"
 				}
 				return &tls.Config{ServerName: names.SNI, InsecureSkipVerify: true, NextProtos: []string{next}},
-					nil //nolint:gosec // names are what is tested
+					nil // only the SNI is under test
 			},
 		})
 		t.Cleanup(m.Close)
@@ -82,7 +84,7 @@ func TestConnectionsAreBoundToServerName(t *testing.T) {
 			},
 		}}})
 		c := m.Get("c")
-		made := map[string]string{} // connections by name
+		made := map[string]string{} // connection by server name
 		for range 3 {
 			for _, name := range []string{"a.example", "b.example"} {
 				sni, conn := sendWithAuthority(t, c, version, name)
@@ -98,7 +100,8 @@ func TestConnectionsAreBoundToServerName(t *testing.T) {
 	}
 }
 
-// A server over TLS learns which protocol the requests have, unless the configuration names others.
+// TestALPNMatchesUpstreamProtocol verifies that the TLS handshake offers the
+// upstream HTTP version, unless the configuration lists other ALPN protocols.
 func TestALPNMatchesUpstreamProtocol(t *testing.T) {
 	for configured, want := range map[string]map[compiled.Protocol]string{
 		"":         {compiled.UpstreamHTTP1: "http/1.1", compiled.UpstreamHTTP2: "h2"},
@@ -117,7 +120,7 @@ func TestALPNMatchesUpstreamProtocol(t *testing.T) {
 			t.Cleanup(server.Close)
 			m := NewManager(Options{
 				ClientTLS: func(*compiled.ClientTLS, identity.ConnectionOptions) (*tls.Config, error) {
-					cfg := &tls.Config{InsecureSkipVerify: true} //nolint:gosec // as above
+					cfg := &tls.Config{InsecureSkipVerify: true} // only ALPN is under test
 					if configured != "" {
 						cfg.NextProtos = []string{configured}
 					}
@@ -143,7 +146,9 @@ func TestALPNMatchesUpstreamProtocol(t *testing.T) {
 	}
 }
 
-// A client that makes names up, or connects anew each time, fills neither our memory nor the endpoint's.
+// TestIdleBoundConnectionsAreLimited verifies that a client that uses a new
+// name or connection for each request cannot exhaust the memory of the proxy or
+// the endpoint.
 func TestIdleBoundConnectionsAreLimited(t *testing.T) {
 	one, _ := startHTTP1Backend(t)
 	release := make(chan struct{})
@@ -204,7 +209,8 @@ func sendWithAuthority(t *testing.T, c *Cluster, v message.Version, authority st
 	return sni, connection
 }
 
-// The examples of HAProxy's specification, and what it leaves to a proxy.
+// TestProxyProtocolHeader covers the examples in HAProxy's specification and
+// the cases that it leaves to the implementation.
 func TestProxyProtocolHeader(t *testing.T) {
 	v4 := &Binding{
 		Client: netip.MustParseAddrPort("192.168.0.1:56324"), Local: netip.MustParseAddrPort("192.168.0.11:443"),
@@ -216,7 +222,7 @@ func TestProxyProtocolHeader(t *testing.T) {
 	for _, e := range []struct {
 		b  *Binding
 		v1 string
-		v2 string // behind the signature
+		v2 string // without the signature
 	}{
 		{
 			v4, "PROXY TCP4 192.168.0.1 192.168.0.11 56324 443\r\n",
@@ -243,7 +249,9 @@ func TestProxyProtocolHeader(t *testing.T) {
 	}
 }
 
-// HTTP/1.1 and HTTP/2 share connections between the same requests.
+// TestBindingEqualityMatchesPoolKey verifies that HTTP/1.1, which compares
+// Bindings, and HTTP/2, which uses their keys, share connections among the same
+// requests.
 func TestBindingEqualityMatchesPoolKey(t *testing.T) {
 	one, other := netip.MustParseAddrPort("10.0.0.1:1"), netip.MustParseAddrPort("10.0.0.2:2")
 	all := []*Binding{nil, {ServerName: "a"}, {ServerName: "b"}, {ServerName: "a", SendSNI: true},

@@ -10,13 +10,17 @@ import (
 	"time"
 )
 
-// ErrOverflow means that a circuit breaker is open: 503, flag UO. Stats has counted it.
+// ErrOverflow is returned when a circuit breaker rejects a request, which
+// results in a 503 with the response flag UO. The overflow has already been
+// counted in [Stats].
 var ErrOverflow = errors.New("circuit breaker overflow")
 
-// unlimited is what istiod sends for no limit.
+// unlimited is the value that istiod sends for a circuit breaker without a
+// limit.
 const unlimited = math.MaxUint32
 
-// take adds one to active, unless that would be more than limit. It tells whether it did.
+// tryIncrement increments active unless the result would exceed limit, and
+// reports whether it did.
 func tryIncrement(active *atomic.Int64, limit uint32) bool {
 	if active.Add(1) > int64(limit) && limit != unlimited {
 		active.Add(-1)
@@ -25,7 +29,9 @@ func tryIncrement(active *atomic.Int64, limit uint32) bool {
 	return true
 }
 
-// TryBegin counts a request at h as [Host.Begin] does, unless max_requests of the cluster are in flight. End takes it back.
+// TryBeginRequest is like [Host.BeginRequest], but returns false if the cluster
+// already has max_requests in flight. If it returns true, the caller must call
+// [Host.EndRequest].
 func (h *Host) TryBeginRequest() bool {
 	c := h.cluster
 	if !tryIncrement(&c.Stats.RequestsActive, c.Config().CircuitBreakers.MaxRequests) {
@@ -39,7 +45,9 @@ func (h *Host) TryBeginRequest() bool {
 	return true
 }
 
-// TryBeginSession counts a TCP session at h, unless the cluster has max_connections. EndSession takes it back.
+// TryBeginSession counts a TCP session to h. It returns false if the cluster
+// has reached max_connections. If it returns true, the caller must call
+// [Host.EndSession].
 func (h *Host) TryBeginSession() bool {
 	c := h.cluster
 	if !tryIncrement(&c.Stats.ConnectionsActive, c.Config().CircuitBreakers.MaxConnections) {
@@ -53,14 +61,18 @@ func (h *Host) TryBeginSession() bool {
 	return true
 }
 
-// EndSession is the end of what TryBeginSession counted.
+// EndSession ends a session counted by [Host.TryBeginSession].
 func (h *Host) EndSession() {
 	h.EndRequest()
 	h.releaseConnection()
 }
 
-// TryRetry counts a retry, unless max_retries are in flight or the retry budget is used up. EndRetry takes it back, when the attempt is
-// over. A budget allows a share of the requests in flight, waiting ones included, and min_retry_concurrency at least.
+// TryBeginRetry counts a retry. It returns false if max_retries are in flight
+// or the retry budget is exhausted. If it returns true, the caller must call
+// [Cluster.EndRetry] when the attempt is over.
+//
+// A retry budget allows a percentage of the active and pending requests, but at
+// least min_retry_concurrency.
 func (c *Cluster) TryBeginRetry() bool {
 	limits := &c.Config().CircuitBreakers
 	limit := limits.MaxRetries
@@ -76,14 +88,16 @@ func (c *Cluster) TryBeginRetry() bool {
 	return true
 }
 
-// EndRetry is the end of what TryRetry counted.
+// EndRetry ends a retry counted by [Cluster.TryBeginRetry].
 func (c *Cluster) EndRetry() { c.Stats.RetriesActive.Add(-1) }
 
-// errNoSlot says that the cluster has max_connections.
+// errConnLimit means that the cluster has reached max_connections.
 var errConnLimit = errors.New("max_connections reached")
 
-// takeConnection counts a connection that is about to be made. As in Envoy, a host without any may have one in any case: connections
-// to other hosts do not serve its requests.
+// reserveConnection counts a connection to h that is about to be dialed. It
+// returns false if the cluster has reached max_connections. As in Envoy, a host
+// with no connections may always have one, because connections to other hosts
+// cannot serve its requests.
 func (h *Host) reserveConnection() bool {
 	c := h.cluster
 	if !tryIncrement(&c.Stats.ConnectionsActive, c.Config().CircuitBreakers.MaxConnections) {
@@ -97,7 +111,8 @@ func (h *Host) reserveConnection() bool {
 	return true
 }
 
-// queue is the requests of a cluster that wait for a connection, first come, first served.
+// A pendingQueue holds a cluster's requests that are waiting for a connection,
+// in arrival order.
 type pendingQueue struct {
 	mu      sync.Mutex
 	waiters []*pendingRequest
@@ -108,11 +123,15 @@ type pendingRequest struct {
 	ready chan struct{}
 }
 
-// lookAgain is for what becomes free without a word, such as the room for a stream that ends a moment after its lease.
+// pendingPollInterval is how often a pending request retries without being
+// woken. Some capacity becomes free without a notification, such as the slot of
+// an HTTP/2 stream that ends shortly after its lease is released.
 const pendingPollInterval = 100 * time.Millisecond
 
-// wait runs try each time that something has become free, until it takes no errNoSlot for an answer. The first try has been made.
-// ErrOverflow: max_pending_requests wait already.
+// waitForConnection queues a request for h after its first attempt hit
+// max_connections. It calls try whenever capacity may have become free, until
+// try returns something other than errConnLimit. It returns ErrOverflow if
+// max_pending_requests are already waiting.
 func (c *Cluster) waitForConnection(ctx context.Context, h *Host, try func() (Lease, error)) (Lease, error) {
 	if !tryIncrement(&c.Stats.PendingActive, c.Config().CircuitBreakers.MaxPending) {
 		c.Stats.Overflows.Add(1)
@@ -131,14 +150,15 @@ func (c *Cluster) waitForConnection(ctx context.Context, h *Host, try func() (Le
 		}
 		q.mu.Unlock()
 		select {
-		case <-w.ready: // what it was told of is for somebody else
+		case <-w.ready: // pass an unused wakeup to another waiter
 			q.wakeOne(h)
 		default:
 		}
 	}()
 	poll := time.Tick(pendingPollInterval)
 	for {
-		// Something may have become free between the first try and the queue; from now on it tells.
+		// Try before waiting, because capacity may have been freed before the
+		// request was queued. Later changes signal w.ready.
 		if l, err := try(); !errors.Is(err, errConnLimit) {
 			return l, err
 		}
@@ -156,22 +176,24 @@ func (c *Cluster) waitForConnection(ctx context.Context, h *Host, try func() (Le
 	}
 }
 
-// wake tells somebody who waits that something has become free at h. Where nobody waits it costs a look: who begins to wait counts
-// in PendingActive before the try that would find what is free.
+// wakePending wakes one pending request because capacity has become free at h.
+// If no request is pending, it costs only an atomic load. No wakeup is lost,
+// because a waiter increments PendingActive before it retries.
 func (c *Cluster) wakePending(h *Host) {
 	if c.Stats.PendingActive.Load() > 0 {
 		c.pending.wakeOne(h)
 	}
 }
 
-// wake tells the first one that waits for h, or else the first one, to try again.
+// wakeOne wakes the first request that is waiting for h or, if there is none,
+// the first request in the queue.
 func (q *pendingQueue) wakeOne(h *Host) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	var first *pendingRequest
 	for _, w := range q.waiters {
 		if len(w.ready) > 0 {
-			continue // knows already
+			continue // already woken
 		}
 		if w.host == h {
 			first = w
@@ -182,6 +204,8 @@ func (q *pendingQueue) wakeOne(h *Host) {
 		}
 	}
 	if first != nil {
-		first.ready <- struct{}{} // has room: only wake sends, under the lock
+		// The send cannot block, because the channel is empty and only wakeOne
+		// sends, while holding the lock.
+		first.ready <- struct{}{}
 	}
 }

@@ -85,7 +85,9 @@ func TestRetryBudget(t *testing.T) {
 	}
 }
 
-// http1 answers each request after a moment, and remembers how many connections were open at the same time.
+// startHTTP1Backend starts a server that responds to each request after a short
+// delay. It returns the address and a counter of the peak number of open
+// connections.
 func startHTTP1Backend(t *testing.T) (addr string, peakConns *atomic.Int64) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -154,7 +156,8 @@ func sendGetWithBinding(h *Host, b *Binding) error {
 	return err
 }
 
-// Forty requests share two connections; those that find none wait for one.
+// TestMaxConnections verifies that forty requests share two connections, and
+// wait when both are busy.
 func TestMaxConnections(t *testing.T) {
 	addr, peakConns := startHTTP1Backend(t)
 	_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{newTestEndpoint(addr, 1, 0, 0)},
@@ -204,12 +207,13 @@ func TestMaxPendingRequests(t *testing.T) {
 		t.Errorf("the one that waited: %v", err)
 	}
 	l.Release()
-	if n := c.Stats.ConnectionsActive.Load(); n != 0 { // no request was sent: the connection is not kept
+	if n := c.Stats.ConnectionsActive.Load(); n != 0 { // an unused connection is not pooled
 		t.Errorf("%d connections are left", n)
 	}
 }
 
-// Connections to one host do not keep another host from having one.
+// TestEveryHostMayHaveAConnection verifies that connections to one host do not
+// prevent another host from getting its first connection.
 func TestEveryHostMayHaveAConnection(t *testing.T) {
 	a, _ := startHTTP1Backend(t)
 	b, _ := startHTTP1Backend(t)
@@ -223,8 +227,9 @@ func TestEveryHostMayHaveAConnection(t *testing.T) {
 	}
 }
 
-// A connection that has carried as many requests as it may ends with the last of them, and makes room for the next one. These limits are
-// what Istio's documentation of circuit breaking begins with.
+// TestMaxRequestsPerConnection verifies that a connection closes after its last
+// allowed request and makes room for a new one. Istio's circuit breaking
+// documentation starts with limits like these.
 func TestMaxRequestsPerConnection(t *testing.T) {
 	for name, protocol := range map[string]compiled.Protocol{
 		"HTTP/1.1": compiled.UpstreamHTTP1, "HTTP/2": compiled.UpstreamHTTP2,

@@ -37,7 +37,8 @@ func newSingleCluster(t *testing.T, cfg *compiled.Cluster) (*Manager, *Cluster) 
 	return m, m.Get("c")
 }
 
-// share picks n times and returns each endpoint's part.
+// pickShares picks a host n times and returns each endpoint's fraction of the
+// picks.
 func pickShares(t *testing.T, c *Cluster, n int) map[string]float64 {
 	t.Helper()
 	got := map[string]float64{}
@@ -69,7 +70,7 @@ func TestLBPoliciesDistributeByWeight(t *testing.T) {
 		}
 		heavy := 0.5
 		if p == compiled.Random {
-			heavy = 1.0 / 3 // RANDOM ignores weights, as in Envoy.
+			heavy = 1.0 / 3 // RANDOM ignores weights, as in Envoy
 		}
 		_, c = newSingleCluster(t, &compiled.Cluster{Endpoints: three(1, 1, 2), LB: compiled.LBConfig{Policy: p}})
 		if s := pickShares(t, c, 9000); !approxEqual(s["10.0.0.3:80"], heavy) ||
@@ -89,7 +90,8 @@ func TestLeastRequestAvoidsBusyHost(t *testing.T) {
 	for range 10 {
 		busy.BeginRequest()
 	}
-	if s := pickShares(t, c, 4000); !approxEqual(s[busy.Key], 0.25) { // picked only when both choices fall on it
+	// Picked only if both choices select it.
+	if s := pickShares(t, c, 4000); !approxEqual(s[busy.Key], 0.25) {
 		t.Errorf("the busy one gets %.2f", s[busy.Key])
 	}
 }
@@ -117,7 +119,8 @@ func TestUnhealthyHostsAndPriorityFailover(t *testing.T) {
 	if _, err := c.Pick(&PickContext{}); err != nil {
 		t.Errorf("panic threshold 50: %v", err)
 	}
-	// Half of priority 0 is healthy: 1.4 × 0.5 of the load stays there, the rest spills.
+	// Half of priority 0 is healthy, so it keeps 1.4 × 0.5 of the traffic and
+	// the rest goes to priority 1.
 	_, c = newSingleCluster(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{
 		newTestEndpoint("10.0.0.1:80", 1, 0, up), newTestEndpoint("10.0.0.2:80", 1, 0, down),
 		newTestEndpoint("10.0.1.1:80", 1, 1, up)}})
@@ -143,13 +146,13 @@ func TestPreviousHostsAreSkipped(t *testing.T) {
 			same++
 		}
 	}
-	if same > 60 { // 2^-6
+	if same > 60 { // the probability is 2^-6
 		t.Errorf("the host of the attempt before was picked again %d times of 1000", same)
 	}
 }
 
-// A push that changes a cluster's endpoints keeps the state of those that stay, and a cluster that is gone serves those who
-// are on their way to it until it is pruned.
+// TestHostStateSurvivesPush verifies that endpoints that remain after a push
+// keep their state, and that a removed cluster stays usable until it is pruned.
 func TestHostStateSurvivesPush(t *testing.T) {
 	a, b := newTestEndpoint("10.0.0.1:80", 1, 0, 0), newTestEndpoint("10.0.0.2:80", 1, 0, 0)
 	m, c := newSingleCluster(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{a}})
@@ -191,7 +194,8 @@ func TestOriginalDestination(t *testing.T) {
 	}
 }
 
-// backend2 is an HTTP/2 server that counts its connections and holds its streams until release is closed.
+// startHTTP2Backend starts an HTTP/2 server that counts its connections and
+// delays its responses until release is closed.
 func startHTTP2Backend(t *testing.T, release chan struct{}) (addr string, conns *int, mu *sync.Mutex) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -225,14 +229,16 @@ func startHTTP2Backend(t *testing.T, release chan struct{}) (addr string, conns 
 	return l.Addr().String(), conns, mu
 }
 
-// 250 requests at once need three connections of 100 streams, made once each and not one per request.
+// TestHTTP2PoolSharesConnections verifies that 250 concurrent requests use
+// about three connections of 100 streams, not one connection each.
 func TestHTTP2PoolSharesConnections(t *testing.T) {
 	if n := countConnsFor250Requests(t, unlimited); n < 3 || n > 5 {
 		t.Errorf("%d connections for 250 streams", n)
 	}
 }
 
-// With max_connections they wait for room on the one that there is.
+// TestHTTP2MaxConnections verifies that requests wait for a free stream when
+// max_connections allows only one connection.
 func TestHTTP2MaxConnections(t *testing.T) {
 	if n := countConnsFor250Requests(t, 1); n != 1 {
 		t.Errorf("%d connections, want max_connections 1", n)
@@ -250,7 +256,7 @@ func countConnsFor250Requests(t *testing.T, limit uint32) int {
 		}})
 	h := c.Hosts()[0]
 	var wg sync.WaitGroup
-	var placed atomic.Int64 // requests that have a stream, or have failed to get one
+	var placed atomic.Int64 // requests that got a stream or failed
 	failed := make(chan error, 250)
 	for range 250 {
 		wg.Add(1)
@@ -291,7 +297,7 @@ func countConnsFor250Requests(t *testing.T, limit uint32) int {
 			break
 		}
 	}
-	time.Sleep(300 * time.Millisecond) // time for connections that should not be made
+	time.Sleep(300 * time.Millisecond) // give unwanted dials time to happen
 	close(release)
 	wg.Wait()
 	for range 250 {

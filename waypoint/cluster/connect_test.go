@@ -18,7 +18,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A connection that cannot be made says at which hop, is counted as failed, and leaves nothing open.
+// TestConnectFailureAtEachHop verifies that a failed connection attempt names
+// the failed hop, is counted as a failure, and leaves nothing open.
 func TestConnectFailureAtEachHop(t *testing.T) {
 	secure := func(key string) compiled.Hop { return compiled.Hop{TLS: &compiled.ClientTLS{Key: key}} }
 	closedPort := compiled.Hop{Dial: "nobody"}
@@ -72,14 +73,15 @@ func TestConnectFailureAtEachHop(t *testing.T) {
 	})
 }
 
-// dials is a function as a dialer.
+// dialerFunc adapts a function to the dialer interface in [Options].
 type dialerFunc func(ctx context.Context, address string) (net.Conn, error)
 
 func (d dialerFunc) DialContext(ctx context.Context, _, address string) (net.Conn, error) {
 	return d(ctx, address)
 }
 
-// The PROXY header comes before all else, and names the client.
+// TestProxyProtocolHeaderIsSent verifies that the PROXY header is the first
+// data on the connection and carries the client's address.
 func TestProxyProtocolHeaderIsSent(t *testing.T) {
 	received := make(chan string, 1)
 	m := NewManager(Options{Dialer: dialerFunc(func(context.Context, string) (net.Conn, error) {
@@ -111,7 +113,8 @@ func TestProxyProtocolHeaderIsSent(t *testing.T) {
 	}
 }
 
-// Each option binds by itself, and no more than it says.
+// TestEachOptionSetsOwnBindingFields verifies that each cluster option alone
+// creates a Binding, and sets only the fields that it needs.
 func TestEachOptionSetsOwnBindingFields(t *testing.T) {
 	client := netip.MustParseAddrPort("10.0.0.9:4321")
 	for _, c := range []struct {
@@ -135,7 +138,8 @@ func TestEachOptionSetsOwnBindingFields(t *testing.T) {
 	}
 }
 
-// Ways that differ in anything share no connection: it would have another identity, or lead elsewhere.
+// TestHopsKeyDistinguishesHops verifies that different hop sequences never
+// share a connection, which would have the wrong identity or destination.
 func TestHopsKeyDistinguishesHops(t *testing.T) {
 	a, b := compiled.Hop{Dial: "a"}, compiled.Hop{Dial: "b"}
 	one, two := compiled.Hop{TLS: &compiled.ClientTLS{Key: "1"}}, compiled.Hop{TLS: &compiled.ClientTLS{Key: "2"}}
@@ -158,7 +162,8 @@ func TestHopsKeyDistinguishesHops(t *testing.T) {
 	}
 }
 
-// A request of the proxy's own is counted like a client's, and on every way out.
+// TestClusterLeaseAccounting verifies that a request that the proxy originates
+// is counted like a client's request, on success and on every error path.
 func TestClusterLeaseAccounting(t *testing.T) {
 	ejects := testOutlierConfig()
 	ejects.Consecutive5xx, ejects.MaxEjectionPercent = 1, 100
@@ -196,7 +201,8 @@ func TestClusterLeaseAccounting(t *testing.T) {
 			f.t.Errorf("without endpoints: %v", err)
 		}
 	})
-	// Who waits for less than a handshake takes has one connection made for those to come.
+	// A caller whose timeout is shorter than the handshake triggers one
+	// background connection for later requests.
 	withBothHTTPVersions(t, cfg, func(f *fakeNode, h *Host) {
 		f.setTunnelBehavior(200*time.Millisecond, false)
 		for range 3 {
@@ -227,7 +233,9 @@ func TestClusterLeaseAccounting(t *testing.T) {
 	})
 }
 
-// Requests and connections of the proxy's own move on from a silent endpoint, which is no failure of its.
+// TestProxyRequestsSkipUnreachableHost verifies that requests and connections
+// that the proxy originates pick another host when one is unreachable, without
+// reporting a failure to outlier detection.
 func TestProxyRequestsSkipUnreachableHost(t *testing.T) {
 	for name, reach := range map[string]func(*Cluster) error{
 		"a request": func(c *Cluster) error {
@@ -267,7 +275,8 @@ func TestProxyRequestsSkipUnreachableHost(t *testing.T) {
 	}
 }
 
-// Several addresses share the time that there is, so that one that is silent leaves some for the others.
+// TestDialSplitsTimeoutAmongAddresses verifies that an address that does not
+// respond leaves time to try the remaining addresses.
 func TestDialSplitsTimeoutAmongAddresses(t *testing.T) {
 	for _, c := range []struct {
 		addresses string
@@ -306,7 +315,8 @@ func TestDialSplitsTimeoutAmongAddresses(t *testing.T) {
 	}
 }
 
-// Who waits for a connection gets it the moment that it is free, first come, first served.
+// TestPendingRequestsAreServedInOrder verifies that pending requests get a
+// connection in arrival order, as soon as one is free.
 func TestPendingRequestsAreServedInOrder(t *testing.T) {
 	for name, reuses := range map[string]uint32{"kept": 0, "closed": 1} {
 		withFakeNode(t, compiled.Cluster{
@@ -347,7 +357,9 @@ func TestPendingRequestsAreServedInOrder(t *testing.T) {
 	})
 }
 
-// What becomes free at a host is told to who waits for that host, else to the first; and to nobody twice.
+// TestPendingQueueWakeOrder verifies that free capacity at a host wakes a
+// request that waits for that host, or else the first request, and never the
+// same request twice.
 func TestPendingQueueWakeOrder(t *testing.T) {
 	a, b, other := &Host{}, &Host{}, &Host{}
 	q := &pendingQueue{}
@@ -369,7 +381,9 @@ func TestPendingQueueWakeOrder(t *testing.T) {
 	}
 }
 
-// Sessions and requests are counted at their host and in its cluster, and so is the connection that a host may have beyond the limit.
+// TestHostAndClusterCounters verifies that sessions and requests are counted
+// for both the host and the cluster, including a host's first connection beyond
+// max_connections.
 func TestHostAndClusterCounters(t *testing.T) {
 	withFakeNode(t, compiled.Cluster{
 		Endpoints:       []*compiled.Endpoint{podEndpoint(1), podEndpoint(2)},

@@ -9,7 +9,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// ended is a connection that its peer has closed already, as one does that does not like the client's certificate.
+// A closedConn is a connection that the peer has already closed, as a peer does
+// when it rejects the client's certificate.
 type closedConn struct{}
 
 func (closedConn) Read([]byte) (int, error)          { return 0, io.EOF }
@@ -19,7 +20,8 @@ func (closedConn) Close() error                      { return nil }
 func (closedConn) Reset(message.ResetCode)           {}
 func (closedConn) OnReset(func(*message.ResetError)) {}
 
-// A connection that has ended before it came into the pool does not stay there.
+// TestPoolDropsImmediatelyClosedConnections verifies that a connection that
+// ends before it is added to the pool does not stay there.
 func TestPoolDropsImmediatelyClosedConnections(t *testing.T) {
 	m := NewManager(Options{})
 	defer m.Close()

@@ -4,31 +4,41 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-// # Connections and a new configuration
+// This file handles existing connections when the configuration changes.
 //
-// A connection that was made in another way than the configuration now wants (in plain text, say, or without a look at the server's name) carries
-// no further request, whether it was idle or busy when the configuration changed. What it carries already may finish, unless TLS has come to
-// protect the endpoint since: see [Way.Holds].
+// A connection that was dialed with outdated settings, for example in plaintext
+// or without verifying the server's name, carries no new request, whether it
+// was idle or busy at the time of the change. Its current requests may finish,
+// unless TLS to the endpoint has been enabled or tightened. See
+// [DialGeneration.AllowsLongLived].
 
-// Way is how a connection to an endpoint was made: as the configuration had it the n-th time that it changed.
+// A DialGeneration identifies the version of a host's dial settings with which
+// a connection was opened. The generation increases each time these settings
+// change.
 type DialGeneration struct {
 	host   *Host
 	number uint32
 }
 
-// Way is how connections to h are made now. Ask before one is made.
+// DialGeneration returns the current generation of the host's dial settings.
+// Call it before dialing.
 func (h *Host) DialGeneration() DialGeneration { return DialGeneration{h, h.dialGeneration.Load()} }
 
-// Holds tells whether a WebSocket, a TCP session or anything else that lasts may go on over such a connection: not when the endpoint is to be spoken
-// to by TLS since, or by a stricter one.
+// AllowsLongLived reports whether a long-lived stream, such as a WebSocket or a
+// TCP session, may continue on a connection dialed at generation w. It returns
+// false if TLS to the endpoint has since been enabled or tightened.
 func (w DialGeneration) AllowsLongLived() bool {
 	return w.host == nil || w.number >= w.host.minSafeGeneration.Load()
 }
 
-// current tells whether a new connection would be made in the same way.
+// isCurrent reports whether the host's dial settings are unchanged since
+// generation w.
 func (w DialGeneration) isCurrent() bool { return w.number == w.host.dialGeneration.Load() }
 
-// setEndpoint adopts a new configuration. checks: the cluster has begun to check the server's name.
+// setEndpoint applies a new endpoint configuration. If the dial settings
+// changed, it starts a new generation and closes idle connections.
+// sanCheckAdded indicates that the cluster has just started to verify the
+// server's name.
 func (h *Host) setEndpoint(ep *compiled.Endpoint, sanCheckAdded bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -36,15 +46,18 @@ func (h *Host) setEndpoint(ep *compiled.Endpoint, sanCheckAdded bool) {
 	if old == nil || !sanCheckAdded && hopsKey(old.Hops) == hopsKey(ep.Hops) {
 		return
 	}
-	now := h.dialGeneration.Add(1) // after the endpoint has been set: who has seen the number sees that, too
+	// Increment after storing the endpoint, so that a reader of the new
+	// generation also sees the new endpoint.
+	now := h.dialGeneration.Add(1)
 	if isTLSTightened(old.Hops, ep.Hops, sanCheckAdded) {
 		h.minSafeGeneration.Store(now)
 	}
 	h.closeIdleConnsLocked()
 }
 
-// tightened tells whether the endpoint itself, at the end of the hops, is spoken to by another TLS than before, or by one that has begun to check
-// the server's name. Where TLS has gone, nothing is to be protected.
+// isTLSTightened reports whether the last hop now uses TLS that is new or
+// different, or that has started to verify the server's name. It returns false
+// if TLS was removed, because there is then nothing to protect.
 func isTLSTightened(old, now []compiled.Hop, sanCheckAdded bool) bool {
 	key := endpointTLSKey(now)
 	return key != "" && (sanCheckAdded || key != endpointTLSKey(old))
@@ -57,7 +70,8 @@ func endpointTLSKey(hops []compiled.Hop) string {
 	return ""
 }
 
-// retire ends a host in whose place another one of the same name comes.
+// retire closes a host that is being replaced by a new one with the same key.
+// If tightened is true, its long-lived streams may not continue.
 func (h *Host) retire(tightened bool) {
 	if tightened {
 		h.minSafeGeneration.Store(h.dialGeneration.Add(1))

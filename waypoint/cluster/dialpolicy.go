@@ -12,17 +12,23 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/netguard"
 )
 
-// Reach bounds where names lead that clients choose. A name that anybody may register can have any address, also one that only this proxy
-// can reach: its admin port on loopback, a cloud's metadata service on a link-local address, the kubelet of its node. None of these are
-// dialled for a client. The check is on the address that is dialled.
+// A DialPolicy restricts the addresses that the proxy dials for DNS names
+// chosen by clients. Anyone can register a name that resolves to an address
+// that only the proxy can reach, such as its admin port on loopback, a cloud
+// metadata service on a link-local address, or the kubelet of its node. The
+// proxy does not dial these for a client. The check applies to the address that
+// is actually dialed.
 type DialPolicy struct {
-	// Own are addresses of the node and of this pod, beside those of its network interfaces.
+	// LocalAddrs lists forbidden addresses of the node and this pod, in
+	// addition to those of the pod's network interfaces.
 	LocalAddrs []netip.Addr
-	// Allowed are exceptions.
+	// Allowed lists ranges that may be dialed even though they would otherwise
+	// be forbidden.
 	Allowed []netip.Prefix
 }
 
-// refuses says why an address is not dialled; nil: it is.
+// checkAddr returns an error that explains why a must not be dialed, or nil if
+// it is allowed.
 func (r *DialPolicy) checkAddr(a netip.Addr) error {
 	a = a.Unmap().WithZone("")
 	if slices.ContainsFunc(r.Allowed, func(p netip.Prefix) bool { return p.Contains(a) }) {
@@ -33,7 +39,7 @@ func (r *DialPolicy) checkAddr(a netip.Addr) error {
 	case a.IsLoopback():
 		kind = "a loopback address"
 	case a.IsUnspecified():
-		kind = "an address of this host" // so do Linux and others take it
+		kind = "an address of this host" // as Linux and others interpret it
 	case a.IsLinkLocalUnicast():
 		kind = "a link-local address"
 	case a.IsMulticast():
@@ -49,11 +55,13 @@ func (r *DialPolicy) checkAddr(a netip.Addr) error {
 		"GOWAYPOINT_DYNAMIC_DNS_ALLOW", a, kind)
 }
 
-// isInterface tells whether a network interface of this pod has the address. They are asked each time: an interface may come later.
+// isInterfaceAddr reports whether a belongs to one of this pod's network
+// interfaces. It lists the interfaces on every call, because one may be added
+// later.
 func isInterfaceAddr(a netip.Addr) bool {
 	all, err := net.InterfaceAddrs()
 	if err != nil {
-		return true // nobody knows
+		return true // unknown, so fail closed
 	}
 	return slices.ContainsFunc(all, func(i net.Addr) bool {
 		p, err := netip.ParsePrefix(i.String())
@@ -61,7 +69,8 @@ func isInterfaceAddr(a netip.Addr) bool {
 	})
 }
 
-// dial connects to the address of a hop, or to the first of several that can be reached.
+// dialHop connects to the address of hop, or to the first reachable one if it
+// has several. It applies the [DialPolicy] to addresses chosen by clients.
 func (m *Manager) dialHop(ctx context.Context, hop *compiled.Hop) (c net.Conn, err error) {
 	if !hop.ClientChosen && len(hop.FallbackAddrs) == 0 {
 		return m.opts.Dialer.DialContext(ctx, "tcp", hop.Dial)
@@ -87,7 +96,8 @@ func (m *Manager) dialHop(ctx context.Context, hop *compiled.Hop) (c net.Conn, e
 	return nil, err
 }
 
-// dialWithin leaves time for the addresses that are left.
+// dialWithTimeShare dials address with an equal share of the time remaining in
+// ctx. left is the number of addresses still to be tried, including this one.
 func (m *Manager) dialWithTimeShare(ctx context.Context, address string, left int) (net.Conn, error) {
 	if end, ok := ctx.Deadline(); ok && left > 1 {
 		var cancel context.CancelFunc

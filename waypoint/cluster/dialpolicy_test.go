@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// The guard is tested as a function: nothing is dialed.
+// TestDialPolicyRejectsCloudMetadata calls the policy check directly, so no
+// address is ever dialed.
 func TestDialPolicyRejectsCloudMetadata(t *testing.T) {
 	for _, text := range []string{"100.100.100.200", "::ffff:168.63.129.16", "fd00:ec2::254", "fd20:ce::254"} {
 		a := netip.MustParseAddr(text)

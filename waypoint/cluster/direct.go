@@ -10,30 +10,34 @@ import (
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 )
 
-// direct are the servers that filters name by their address (google_grpc), and not by a cluster. They are apart from the clusters of the configuration, so that no
-// route, and no script, can name one.
+// directClusters holds the clusters for servers that filters specify by address
+// (google_grpc) instead of by cluster name. They are kept separate from the
+// configured clusters, so that no route or script can refer to them.
 type directClusters struct {
 	mu       sync.Mutex
 	byTarget map[DirectTarget]*directCluster
 	closed   bool
 }
 
-// Target is a server of HTTP/2 without TLS.
+// A DirectTarget is the address of a plaintext HTTP/2 server.
 type DirectTarget struct {
-	Host string // a name, or an address
+	Host string // a DNS name or an IP address
 	Port uint16
 }
 
 type directCluster struct {
 	*Cluster
-	usedSinceSweep bool // since the last sweep
+	usedSinceSweep bool
 	idleTime       time.Duration
 }
 
-// forgetDirect is how long a server is kept that nobody asks: its filter may be gone. Until then its name is looked up again and again.
+// directClusterTTL is how long an unused direct cluster is kept, since its
+// filter may have been removed. Its DNS name is refreshed until then.
 const directClusterTTL = 5 * time.Minute
 
-// Direct returns the cluster of a server that the configuration names by its address. It has no limits, as a channel of gRPC has none. name is for logs.
+// DirectCluster returns the cluster for a server that the configuration
+// specifies by address, creating it if necessary. Like a gRPC channel, the
+// cluster has no circuit breakers. name is used in logs.
 func (m *Manager) DirectCluster(name string, to DirectTarget) *Cluster {
 	d := &m.direct
 	d.mu.Lock()
@@ -42,7 +46,7 @@ func (m *Manager) DirectCluster(name string, to DirectTarget) *Cluster {
 	if c == nil {
 		c = &directCluster{Cluster: m.newCluster(name)}
 		if d.closed {
-			return c.Cluster // which has no endpoints
+			return c.Cluster // a cluster without endpoints
 		}
 		c.update(to.clusterConfig(name))
 		if d.byTarget == nil {
@@ -60,7 +64,7 @@ func (t DirectTarget) clusterConfig(name string) *compiled.Cluster {
 		CircuitBreakers: compiled.CircuitBreakers{
 			MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited,
 		},
-		Warm: true, // It expects no endpoints from istiod.
+		Warm: true, // expects no endpoints from istiod
 	}
 	host := compiled.DNSName{Host: t.Host, Port: t.Port, Template: compiled.Endpoint{Weight: 1}}
 	if a, err := netip.ParseAddr(t.Host); err == nil {
@@ -71,7 +75,8 @@ func (t DirectTarget) clusterConfig(name string) *compiled.Cluster {
 	return c
 }
 
-// sweep closes what is idle. It is called every interval.
+// sweep closes idle connections and removes the clusters that have been unused
+// for directClusterTTL. It is called once per interval.
 func (d *directClusters) sweep(now time.Time, interval time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

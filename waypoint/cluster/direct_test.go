@@ -6,7 +6,9 @@ import (
 	"time"
 )
 
-// A server that a filter names by its address is followed in DNS while somebody asks it, and forgotten some minutes after.
+// TestDirectClusterLifetime verifies that the DNS name of a direct cluster is
+// refreshed while the cluster is in use, and that the cluster is removed a few
+// minutes after its last use.
 func TestDirectClusterLifetime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		z := newFakeResolver(map[string][]string{"opa": {"192.0.2.1"}})

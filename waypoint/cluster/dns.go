@@ -17,23 +17,29 @@ import (
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 )
 
-// defaultRefresh is Envoy's dns_refresh_rate. It is also the pause after a failure, when the last answer stays in force.
+// defaultDNSRefresh is Envoy's default dns_refresh_rate. It is also the delay
+// after a failed lookup, during which the previous addresses stay in use.
 const defaultDNSRefresh = 5 * time.Second
 
-// lookupTimeout bounds one look-up: the usual two tries of five seconds, and a moment more. A server that leaves the question for IPv6 without an answer uses up
-// both, and the IPv4 addresses count all the same.
+// dnsLookupTimeout limits one DNS lookup. It allows the usual two attempts of
+// five seconds, plus a margin. A server that ignores the IPv6 query uses up
+// both attempts, and its IPv4 addresses should still be used.
 const dnsLookupTimeout = 11 * time.Second
 
-// resolution keeps the endpoints of a DNS cluster up to date: each of its names is followed by a goroutine of its own, so that one that
-// can't be resolved holds up no other. STRICT_DNS and LOGICAL_DNS differ in Envoy in how many of the addresses are used; ours uses all
-// of them for both, which spreads load where Envoy's LOGICAL_DNS sends it to the first.
+// A dnsRefresher keeps the endpoints of a DNS cluster up to date. Each name is
+// refreshed by a separate goroutine, so that a name that cannot be resolved
+// does not delay the others.
+//
+// All resolved addresses are used for both STRICT_DNS and LOGICAL_DNS. This
+// spreads the load, whereas Envoy's LOGICAL_DNS uses only the first address.
 type dnsRefresher struct {
 	cfg    *compiled.DNS
 	cancel context.CancelFunc
-	// first is closed when each name has been looked up once, or the resolution has ended.
+	// firstLookupDone is closed when every name has been looked up once, or the
+	// refresher has stopped.
 	firstLookupDone <-chan struct{}
 
-	endpointsByName [][]*compiled.Endpoint // by name; under Cluster.mu
+	endpointsByName [][]*compiled.Endpoint // guarded by Cluster.mu
 }
 
 func startDNSRefresher(c *Cluster, cfg *compiled.DNS) *dnsRefresher {
@@ -64,7 +70,9 @@ func (r *dnsRefresher) stop() {
 	}
 }
 
-// follow looks name i up, again and again. looked is called after the first time.
+// refreshLoop resolves the i-th name repeatedly until ctx is canceled. It calls
+// firstLookup after each lookup and on return, so that function must be
+// idempotent.
 func (r *dnsRefresher) refreshLoop(ctx context.Context, c *Cluster, i int, firstLookup func()) {
 	defer firstLookup()
 	n := &r.cfg.Names[i]
@@ -92,20 +100,22 @@ func (r *dnsRefresher) refreshLoop(ctx context.Context, c *Cluster, i int, first
 	}
 }
 
-// gone tells whether name servers have said that a name has no addresses. Everything else that fails says nothing of the name.
+// isNameNotFound reports whether err is a definite DNS response that the name
+// has no addresses. Any other error leaves open whether the name exists.
 func isNameNotFound(err error) bool {
 	e, ok := errors.AsType[*net.DNSError](err)
 	return ok && e.IsNotFound
 }
 
-// pause is the time until a name is looked up again.
+// refreshDelay returns the time until the next lookup of a name whose last
+// result had the given TTL.
 func (r *dnsRefresher) refreshDelay(ttl time.Duration) time.Duration {
 	pause := cmp.Or(r.cfg.RefreshRate, defaultDNSRefresh)
 	if r.cfg.RespectTTL && ttl > 0 {
 		pause = ttl
 	}
 	if r.cfg.Jitter > 0 {
-		pause += rand.N(r.cfg.Jitter) //nolint:gosec // nothing secret hangs on it
+		pause += rand.N(r.cfg.Jitter) // jitter is not security-sensitive
 	}
 	return pause
 }
@@ -120,8 +130,9 @@ func (r *dnsRefresher) publishEndpoints(c *Cluster, i int, eps []*compiled.Endpo
 	}
 }
 
-// awaitNames waits for the first answers of a DNS cluster that is new, and tells whether it had to: a request must not fail because its
-// cluster came with the last push.
+// waitForFirstLookup waits, for at most the connect timeout, until a new DNS
+// cluster has resolved its names once. It reports whether it had to wait. This
+// keeps requests from failing just because the latest push added their cluster.
 func (c *Cluster) waitForFirstLookup() bool {
 	c.mu.Lock()
 	r := c.dns
@@ -141,7 +152,8 @@ func (c *Cluster) waitForFirstLookup() bool {
 	return true
 }
 
-// lookup returns the addresses of a name that the family wants, and their TTL.
+// lookupAddrs resolves host and returns the sorted addresses that family
+// selects, together with their TTL.
 func lookupAddrs(
 	ctx context.Context, res Resolver, family clusterv3.Cluster_DnsLookupFamily, host string, timeout time.Duration,
 ) ([]netip.Addr, time.Duration, error) {
@@ -161,9 +173,9 @@ func lookupAddrs(
 	for i := range addrs {
 		addrs[i] = addrs[i].Unmap()
 	}
-	slices.SortFunc(addrs, netip.Addr.Compare) // IPv4 comes first
+	slices.SortFunc(addrs, netip.Addr.Compare) // IPv4 sorts first
 	if six := slices.IndexFunc(addrs, netip.Addr.Is6); six > 0 {
-		switch family { // the other family counts only if it is alone
+		switch family { // both families exist; keep the preferred
 		case clusterv3.Cluster_V4_PREFERRED:
 			addrs = addrs[:six]
 		case clusterv3.Cluster_AUTO: // Envoy's AUTO prefers IPv6

@@ -19,7 +19,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-// leads is the address that a name leads to, or the error.
+// pickAddressOrError returns the address that c picks for name, or the error
+// text.
 func pickAddressOrError(c *Cluster, name string) string {
 	h, err := c.Pick(&PickContext{DynamicHost: name})
 	if err != nil {
@@ -28,14 +29,16 @@ func pickAddressOrError(c *Cluster, name string) string {
 	return h.DisplayName()
 }
 
-// An answer holds for its TTL, at least for the shortest refresh, and without one for the usual refresh. For a moment more it serves while the name is looked
-// up again; later a request waits for that.
+// TestDynamicDNSRefreshTiming verifies that a result is valid for its TTL, but
+// at least for MinRefresh, or for Refresh if it has no TTL. Shortly after it
+// expires, it is still used during the new lookup. Later, a request waits for
+// the lookup.
 func TestDynamicDNSRefreshTiming(t *testing.T) {
 	for ttl, holds := range map[time.Duration]time.Duration{
 		30 * time.Second: 30 * time.Second, time.Second: 5 * time.Second, 0: time.Minute,
 	} {
 		for _, c := range []struct {
-			after   time.Duration // the answer's end
+			after   time.Duration // time since the result expired
 			lookups int
 			want    string
 		}{
@@ -63,7 +66,9 @@ func TestDynamicDNSRefreshTiming(t *testing.T) {
 	}
 }
 
-// The name that was used last the longest time ago gives way to a new one, and all are forgotten in time; but none that has a request.
+// TestDNSCacheEviction verifies that a new name evicts the least recently used
+// one and that unused names expire. A name with an active request is never
+// removed.
 func TestDNSCacheEviction(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newWildcardCluster(t, newFakeResolver(nil), Options{}, func(d *compiled.DynamicDNS) {
@@ -130,7 +135,8 @@ func TestMatchesWildcard(t *testing.T) {
 	}
 }
 
-// A name whose answer has no address leads nowhere.
+// TestNameWithoutAddresses verifies that a DNS response without addresses
+// results in an error.
 func TestNameWithoutAddresses(t *testing.T) {
 	c := newWildcardCluster(t, newFakeResolver(map[string][]string{"a.example.com": {}}), Options{}, nil)
 	if got := pickAddressOrError(c, "a.example.com"); got != `name "a.example.com": DNS returned no addresses` {
@@ -138,7 +144,9 @@ func TestNameWithoutAddresses(t *testing.T) {
 	}
 }
 
-// The names of a cluster are followed for as long as the configuration has them, and pushes that leave them alone cause no look-up.
+// TestDNSRefreshFollowsConfig verifies that a cluster's names are refreshed for
+// as long as they are configured, and that a push that does not change them
+// causes no lookup.
 func TestDNSRefreshFollowsConfig(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		z := newFakeResolver(map[string][]string{"a": {"192.0.2.2", "192.0.2.1"}, "b": {"192.0.2.3"}})
@@ -196,7 +204,8 @@ func TestDNSRefreshFollowsConfig(t *testing.T) {
 	})
 }
 
-// A request waits for the first answer of a new cluster, for no longer than for a connection.
+// TestRequestWaitsForFirstLookup verifies that a request waits for the first
+// lookup of a new cluster, for at most the connect timeout.
 func TestRequestWaitsForFirstLookup(t *testing.T) {
 	for takes, want := range map[time.Duration]string{
 		time.Second: "192.0.2.1:80 after 1s", 9 * time.Second: "no healthy upstream after 5s",
@@ -220,7 +229,9 @@ func TestRequestWaitsForFirstLookup(t *testing.T) {
 	}
 }
 
-// The TTL of a look-up is the shortest of all answers that have addresses, over a stream in whichever pieces they come.
+// TestShortestAddressTTLIsRecorded verifies that a lookup's TTL is the shortest
+// among the responses that contain addresses, however a TCP stream is split
+// into reads.
 func TestShortestAddressTTLIsRecorded(t *testing.T) {
 	message := func(h dnsmessage.Header, ttl uint32, body dnsmessage.ResourceBody) []byte {
 		m := dnsmessage.Message{
@@ -240,7 +251,7 @@ func TestShortestAddressTTLIsRecorded(t *testing.T) {
 	}
 	good, four, six := dnsmessage.Header{Response: true}, &dnsmessage.AResource{}, &dnsmessage.AAAAResource{}
 	for name, c := range map[string]struct {
-		second []byte // after an answer that holds for 30 s
+		second []byte // follows a response with a TTL of 30 s
 		want   time.Duration
 	}{
 		"a shorter one": {message(good, 7, six), 7 * time.Second},
@@ -269,7 +280,7 @@ func TestShortestAddressTTLIsRecorded(t *testing.T) {
 	}
 }
 
-// reading is a connection of which there is only something to read.
+// A readOnlyConn is a net.Conn that implements only Read.
 type readOnlyConn struct {
 	net.Conn
 	source io.Reader
@@ -277,7 +288,8 @@ type readOnlyConn struct {
 
 func (r readOnlyConn) Read(p []byte) (int, error) { return r.source.Read(p) }
 
-// A question without an answer is sent again each second, until its time is over.
+// TestDNSQueryIsRetransmitted verifies that a query without a response is sent
+// again every second until its deadline.
 func TestDNSQueryIsRetransmitted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ours, theirs := net.Pipe()

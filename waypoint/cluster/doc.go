@@ -1,29 +1,40 @@
-// Package cluster is what stands between a route's decision and a stream to an endpoint: which endpoint, over which hops, on
-// which pooled connection.
+// Package cluster turns a route's choice of cluster into a stream to an
+// endpoint. It picks the endpoint, connects to it over the configured hops, and
+// pools the connections.
 //
-// The configuration of a cluster is a program.Cluster, immutable and replaced by every push that changes it. What this package
-// keeps is the other half, the state that must outlive a push (design: a push loses neither load-balancer nor connection
-// state): requests in flight per endpoint, idle connections, tunnels. State hangs on names: a cluster's by Cluster.Name, an
-// endpoint's by Endpoint.Key, a tunnel's connection by the hops that lead to it.
+// A cluster's configuration is an immutable compiled.Cluster, which is replaced
+// by every push that changes it. This package holds the state that must survive
+// a push, so that load balancing and connections are not disrupted: in-flight
+// requests per endpoint, idle connections and tunnels. Cluster state is keyed
+// by Cluster.Name, endpoint state by Endpoint.Key, and tunnel connections by
+// the hops that lead to them.
 //
 //	exchange ── Manager.Get ──► Cluster ── Pick ──► Host ── Acquire ──► Lease{Stream} ── Release ──► idle pool
 //	tcpproxy ── Manager.Get ──► Cluster ── Pick ──► Host ── Connect ──► message.Conn
 //
-// A connection may belong to one server's name, which TLS has verified, or to one client, whom a PROXY header has named. Its [Binding] says
-// so, and no request with another one goes on it. Endpoints may be names: resolver.go looks them up, dns.go follows those of the
-// configuration, dynamic.go those that clients choose, and reach.go bounds where the latter lead. direct.go has servers that a filter names by their address.
+// A connection may be tied to one server name that TLS has verified, or to one
+// client named in a PROXY header. Its [Binding] records this, and only requests
+// with an equal Binding may use the connection.
 //
-// Hops: an ambient pod is reached by [dial ip:15008, TLS, CONNECT ip:port]; the HTTP/2 connections made of the first two are
-// shared by everything that goes to that pod, whichever service it belongs to.
+// Endpoints may be DNS names. resolver.go performs the lookups, dns.go
+// refreshes configured names, dynamic.go caches names chosen by clients, and
+// dialpolicy.go restricts the addresses that those names may resolve to.
+// direct.go handles servers that a filter specifies by address.
 //
-// What the outcome of requests changes is here, too: Host.Report feeds outlier detection (outlier.go), Breakers counts what the
-// circuit breakers bound (breakers.go), and Host.NoteLoad reads what an endpoint says of its load (orca.go), by which hosts may take turns
-// (turns.go).
+// An ambient pod is reached over three hops: dial ip:15008, TLS, and CONNECT
+// ip:port. The HTTP/2 connections formed by the first two hops are shared by
+// all traffic to that pod, regardless of the service.
 //
-// Endpoints that say nothing any more are avoided, whatever is configured: silence.go has what that means, rounds.go who counts as silent, probe.go how
-// it is found out that one is back, and pool.go what becomes of connections on which nothing comes.
+// The package also reacts to the results of requests. [Host.ReportOutcome]
+// feeds outlier detection (outlier.go), and breakers.go enforces the circuit
+// breakers. [Host.RecordLoadReport] reads the load that an endpoint reports
+// (orca.go) for weighted round robin (lb_wrr.go).
 //
-// Lock order: Manager.mu, then direct.mu, then Cluster.mu, then names.mu, then Host.mu or Pool.mu; nothing is dialled, read or written under a lock.
+// Endpoints that stop responding are avoided even without outlier detection.
+// liveness.go defines the states, liveness_check.go detects such endpoints,
+// probe.go detects their recovery, and pool.go closes stalled connections.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// Locks are acquired in this order: Manager.mu, directClusters.mu, Cluster.mu,
+// dnsCache.mu, and then Host.mu or Pool.mu. No dial, read or write happens
+// while a lock is held.
 package cluster

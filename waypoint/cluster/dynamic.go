@@ -14,29 +14,36 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-// NameError says why the name that a client asked for led nowhere: 503.
+// A NameError describes why a DNS name requested by a client could not be
+// resolved to an endpoint. The request fails with a 503.
 type NameError struct {
 	Name string
 	Err  error
-	// Overflow: it was not looked up, because there are too many names, or too many requests that wait for one.
+	// Overflow is true if the request was rejected because the DNS cache is
+	// full or too many requests are waiting for lookups.
 	Overflow bool
 }
 
 func (e *NameError) Error() string { return fmt.Sprintf("name %q: %v", e.Name, e.Err) }
 func (e *NameError) Unwrap() error { return e.Err }
 
-// names are the endpoints of a cluster that clients choose by name (program.Dynamic). A name is looked up when it is asked for. Its answer
-// holds for as long as its TTL says; then the next request has it looked up again, and waits for that unless the answer was good until a
-// moment ago. Failures are remembered, too.
+// A dnsCache holds the hosts of a cluster whose endpoints are DNS names chosen
+// by clients (compiled.DynamicDNS).
 //
-// Clients make names up. There are at most MaxNames: a new one takes the place of that which was used last the longest time ago, so that
-// made-up names do not lock out real ones. Envoy refuses new names until old ones have been idle for five minutes.
+// A name is resolved on first use, and the result is valid for its TTL. After
+// that, the next request triggers a new lookup and waits for it, unless the
+// result expired only a moment ago. Failures are cached too.
+//
+// Clients can request arbitrary names, so the cache holds at most MaxNames. A
+// new name evicts the least recently used one, so that bogus names cannot lock
+// out real ones. Envoy instead rejects new names until old ones have been idle
+// for five minutes.
 type dnsCache struct {
 	cluster *Cluster
 	cfg     *compiled.DynamicDNS
 
 	mu              sync.Mutex
-	entries         map[string]*dnsCacheEntry // by "host:port"
+	entries         map[string]*dnsCacheEntry // keyed by "host:port"
 	pendingRequests int
 	closed          bool
 }
@@ -46,14 +53,17 @@ type dnsCacheEntry struct {
 	hostname string
 	port     uint16
 
-	lookupDone chan struct{} // closed when the look-up that is under way has ended; nil: none is
-	resolved   bool          // there are addresses
-	err        error         // of the last look-up
-	expiresAt  time.Time     // for as long as its outcome holds
+	// lookupDone is closed when the lookup in progress ends. It is nil if no
+	// lookup is in progress.
+	lookupDone chan struct{}
+	resolved   bool      // the host has addresses
+	err        error     // error of the last lookup
+	expiresAt  time.Time // when the last result expires
 	lastPicked time.Time
 }
 
-// pick returns the endpoint for an authority, which may have a port. port is for one that has none; 0: that of the configuration.
+// pick returns the host for authority, and resolves the name if necessary. If
+// authority has no port, port is used, or the configured port if port is 0.
 func (n *dnsCache) pick(authority string, port uint16) (*Host, error) {
 	host, text := splitAuthority(authority)
 	host = strings.TrimSuffix(host, ".")
@@ -95,7 +105,7 @@ func (n *dnsCache) pick(authority string, port uint16) (*Host, error) {
 	done := e.lookupDone
 	n.pendingRequests++
 	n.mu.Unlock()
-	<-done // for no longer than cfg.Timeout
+	<-done // limited by cfg.Timeout
 	n.mu.Lock()
 	n.pendingRequests--
 	return e.hostOrError()
@@ -133,7 +143,8 @@ func (n *dnsCache) hosts() []*Host {
 	return hosts
 }
 
-// entry finds or makes the entry of a name, under the lock.
+// entryLocked returns the cache entry for host and port, creating it if
+// necessary. The caller must hold n.mu.
 func (n *dnsCache) entryLocked(host string, port uint16) (*dnsCacheEntry, error) {
 	key := host + ":" + strconv.Itoa(int(port))
 	if e := n.entries[key]; e != nil {
@@ -151,7 +162,9 @@ func (n *dnsCache) entryLocked(host string, port uint16) (*dnsCacheEntry, error)
 	return e, nil
 }
 
-// forgetOldest makes room for a name, under the lock. Names that have requests stay.
+// evictOldestLocked removes the least recently used entry that has no active
+// request or lookup. It returns false if there is none. The caller must hold
+// n.mu.
 func (n *dnsCache) evictOldestLocked() bool {
 	var oldest *dnsCacheEntry
 	for _, e := range n.entries {
@@ -168,10 +181,11 @@ func (n *dnsCache) evictOldestLocked() bool {
 
 func (n *dnsCache) evictLocked(e *dnsCacheEntry) {
 	delete(n.entries, e.Key)
-	go e.close() // takes the host's lock
+	go e.close() // acquires the host's lock
 }
 
-// look looks a name up, and tells those who wait.
+// resolveEntry looks up the name of e, stores the result, and wakes the waiting
+// requests.
 func (n *dnsCache) resolveEntry(e *dnsCacheEntry) {
 	var addrs []netip.Addr
 	var ttl time.Duration
@@ -179,7 +193,8 @@ func (n *dnsCache) resolveEntry(e *dnsCacheEntry) {
 	if err == nil {
 		addrs = []netip.Addr{ip.Unmap()}
 	} else {
-		// Absolute: a name that a client chose is not looked for in the search list of this pod.
+		// Use a fully qualified name, so that a name chosen by a client is not
+		// expanded with this pod's DNS search list.
 		addrs, ttl, err = lookupAddrs(context.Background(), n.cluster.manager.opts.Resolver, n.cfg.Family,
 			e.hostname+".", n.cfg.Timeout)
 	}
@@ -195,7 +210,7 @@ func (n *dnsCache) resolveEntry(e *dnsCacheEntry) {
 		if ttl > 0 {
 			validFor = max(ttl, n.cfg.MinRefresh)
 		}
-	} // else the last addresses stay in force, as in Envoy
+	} // on error, keep the addresses, like Envoy
 	e.err, e.expiresAt = err, time.Now().Add(validFor)
 	close(e.lookupDone)
 	e.lookupDone = nil
@@ -221,7 +236,8 @@ func (n *dnsCache) newEndpoint(e *dnsCacheEntry, addrs []netip.Addr) *compiled.E
 	}
 }
 
-// under tells whether a wildcard such as "*.example.com" has a name in it.
+// matchesWildcard reports whether host matches a pattern such as
+// "*.example.com". An empty pattern matches any non-empty host.
 func matchesWildcard(wildcard, host string) bool {
 	suffix, ok := strings.CutPrefix(strings.ToLower(wildcard), "*")
 	switch {
@@ -233,7 +249,8 @@ func matchesWildcard(wildcard, host string) bool {
 	return wildcard == "" || strings.EqualFold(wildcard, host)
 }
 
-// sweep closes idle connections, and forgets names that nobody has asked for.
+// sweep closes idle connections and evicts names that have not been requested
+// for cfg.Forget.
 func (n *dnsCache) sweep(now time.Time, interval time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -14,14 +14,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-// zone is a Resolver that knows names, and counts what it is asked.
+// A fakeResolver is a Resolver with a fixed set of names that counts its
+// lookups.
 type fakeResolver struct {
 	mu           sync.Mutex
 	names        map[string][]string
 	ttl          time.Duration
 	lookupCounts map[string]int
-	gate         chan struct{} // not nil: answers wait for it
-	err          error         // not nil: no name is answered
+	gate         chan struct{} // if non-nil, lookups wait for it
+	err          error         // if non-nil, all lookups fail
 }
 
 func (z *fakeResolver) Lookup(ctx context.Context, _, host string) ([]netip.Addr, time.Duration, error) {
@@ -72,7 +73,8 @@ func newFakeResolver(names map[string][]string) *fakeResolver {
 	return &fakeResolver{names: names, lookupCounts: map[string]int{}, ttl: time.Hour}
 }
 
-// wild is a cluster for *.example.com with limits that a test can reach.
+// newWildcardCluster returns a dynamic DNS cluster for *.example.com with
+// limits low enough for a test to reach.
 func newWildcardCluster(t *testing.T, z *fakeResolver, o Options, change func(*compiled.DynamicDNS)) *Cluster {
 	t.Helper()
 	o.Resolver = z
@@ -91,7 +93,8 @@ func newWildcardCluster(t *testing.T, z *fakeResolver, o Options, change func(*c
 	return m.Get("c")
 }
 
-// Where the authority of a request leads.
+// TestDynamicDNSResolvesAuthority verifies the endpoint or error that results
+// from various request authorities.
 func TestDynamicDNSResolvesAuthority(t *testing.T) {
 	z := newFakeResolver(map[string][]string{
 		"a.example.com": {"198.51.100.1", "198.51.100.2"}, "example.org": {"198.51.100.3"},
@@ -128,7 +131,9 @@ func TestDynamicDNSResolvesAuthority(t *testing.T) {
 	}
 }
 
-// An answer holds for its TTL, a failure for the refresh rate; what is known stays when a later look-up fails.
+// TestDNSCacheEntriesExpire verifies that a result is cached for its TTL and a
+// failure for the refresh rate, and that known addresses are kept when a later
+// lookup fails.
 func TestDNSCacheEntriesExpire(t *testing.T) {
 	z := newFakeResolver(map[string][]string{"a.example.com": {"198.51.100.1"}})
 	z.ttl = 20 * time.Millisecond
@@ -163,7 +168,9 @@ func TestDNSCacheEntriesExpire(t *testing.T) {
 	}
 }
 
-// Made-up names take no more memory than max_hosts, and do not keep real ones out; a name that has a request stays.
+// TestBogusNamesDoNotLockOutRealOnes verifies that the cache stays within
+// max_hosts, still admits real names, and never evicts a name with an active
+// request.
 func TestBogusNamesDoNotLockOutRealOnes(t *testing.T) {
 	z := newFakeResolver(map[string][]string{"a.example.com": {"198.51.100.1"}, "b.example.com": {"198.51.100.2"}})
 	c := newWildcardCluster(t, z, Options{}, nil)
@@ -188,7 +195,8 @@ func TestBogusNamesDoNotLockOutRealOnes(t *testing.T) {
 	}
 }
 
-// Requests for one name wait for one look-up, and no more of them than the circuit breaker allows.
+// TestPendingLookupsAreSharedAndLimited verifies that requests for one name
+// share a lookup, and that the circuit breaker limits how many may wait.
 func TestPendingLookupsAreSharedAndLimited(t *testing.T) {
 	z := newFakeResolver(map[string][]string{"a.example.com": {"198.51.100.1"}})
 	z.gate = make(chan struct{})
@@ -221,7 +229,8 @@ func TestPendingLookupsAreSharedAndLimited(t *testing.T) {
 	}
 }
 
-// dialled notes what would have been dialled, and reaches only good.
+// A recordingDialer records the addresses that would have been dialed. Only its
+// reachable address succeeds.
 type recordingDialer struct {
 	reachable string
 	dialed    []string
@@ -236,7 +245,9 @@ func (d *recordingDialer) DialContext(_ context.Context, _, address string) (net
 	return c, nil
 }
 
-// Names do not lead to where only this proxy can get, save where that is allowed. Of several addresses the first that answers is taken.
+// TestDialPolicyBlocksLocalAddresses verifies that a client's DNS name cannot
+// connect to addresses that only the proxy can reach, unless they are
+// explicitly allowed. Of several addresses, the first reachable one is used.
 func TestDialPolicyBlocksLocalAddresses(t *testing.T) {
 	own := DialPolicy{
 		LocalAddrs: []netip.Addr{netip.MustParseAddr("10.0.0.9")},

@@ -24,7 +24,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// farm is a node with pods behind tunnels, in memory and in simulated time, and a cluster "c" of them. The pods speak both versions of HTTP.
+// A fakeNode is an in-memory node whose pods are reached through HBONE tunnels,
+// together with a cluster "c" of these pods. It runs on a fake clock. The pods
+// serve both HTTP/1.1 and HTTP/2.
 type fakeNode struct {
 	t         *testing.T
 	manager   *Manager
@@ -33,32 +35,35 @@ type fakeNode struct {
 	done      chan struct{}
 
 	mu            sync.Mutex
-	tunnelDelay   time.Duration    // until a tunnel is open
-	rejectTunnels bool             // tunnels
-	serverConns   []*h2.Conn       // connections that have tunnels
-	clientConns   []*blackholeConn // our side of them
+	tunnelDelay   time.Duration    // before responding to CONNECT
+	rejectTunnels bool             // respond to CONNECT with 503
+	serverConns   []*h2.Conn       // the node's ends of HBONE connections
+	clientConns   []*blackholeConn // the proxy's ends of HBONE connections
 	tunnels       []*podTunnel
 }
 
-// visit is a tunnel to a pod.
+// A podTunnel is a tunnel to a pod, as seen by the fakeNode.
 type podTunnel struct {
 	message.Conn
-	request   message.Head // of its CONNECT
-	endReason string       // how and when; "": it has not
+	request   message.Head // the CONNECT request
+	endReason string       // how and when; empty while open
 }
 
 var noLimits = compiled.CircuitBreakers{
 	MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited, MaxRetries: unlimited,
 }
 
-// pod is an endpoint of the farm.
+// podEndpoint returns the endpoint of the fakeNode's nth pod, with more as
+// additional hops.
 func podEndpoint(n int, more ...compiled.Hop) *compiled.Endpoint {
 	e := newTestEndpoint(fmt.Sprintf("10.0.0.%d:80", n), 1, 0, 0)
 	e.Hops = append([]compiled.Hop{{Dial: "node"}, {Connect: &compiled.ConnectRequest{Authority: e.Key}}}, more...)
 	return e
 }
 
-// onFarm runs do with a cluster that has one pod, unless cfg says otherwise. No connection may be counted afterwards.
+// withFakeNode calls do with a fakeNode whose cluster has the configuration
+// cfg, and one pod by default. Afterward, it verifies that no connection is
+// still counted.
 func withFakeNode(t *testing.T, cfg compiled.Cluster, do func(f *fakeNode, h *Host)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -85,9 +90,11 @@ func withFakeNode(t *testing.T, cfg compiled.Cluster, do func(f *fakeNode, h *Ho
 		defer func() {
 			close(f.done)
 			f.manager.Close()
-			time.Sleep(time.Minute) // for those who still connect
+			time.Sleep(time.Minute) // let pending dials finish
 			f.mu.Lock()
-			for _, p := range f.clientConns { // one that has left its pool lasts as long as its streams
+			// Close connections that have left their pool, because they last as
+			// long as their streams.
+			for _, p := range f.clientConns {
 				_ = p.Close()
 			}
 			f.mu.Unlock()
@@ -102,14 +109,16 @@ func withFakeNode(t *testing.T, cfg compiled.Cluster, do func(f *fakeNode, h *Ho
 	})
 }
 
-// push changes the cluster's configuration.
+// pushConfig applies change to a copy of the cluster's configuration and
+// updates the cluster.
 func (f *fakeNode) pushConfig(change func(*compiled.Cluster)) {
 	next := *f.cluster.Config()
 	change(&next)
 	f.manager.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": &next}})
 }
 
-// opens says after how long tunnels are answered from now on, and whether they are refused.
+// setTunnelBehavior sets how long the node takes to respond to later CONNECT
+// requests, and whether it rejects them.
 func (f *fakeNode) setTunnelBehavior(delay time.Duration, reject bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -140,14 +149,14 @@ func (f *fakeNode) acceptTunnel(s *h2.Stream) {
 	time.Sleep(delay)
 	response.Fields.AppendID(header.Baggage, "pod at "+v.request.Authority)
 	if response.Status != 200 {
-		_, _ = s.WriteHead(&response, true), s.Flush() // nobody may wait for it any more
+		_, _ = s.WriteHead(&response, true), s.Flush() // the client may have timed out
 		return
 	}
 	f.mu.Lock()
 	f.tunnels = append(f.tunnels, v)
-	number := len(f.tunnels) // before the answer, after which the next one may come
+	number := len(f.tunnels) // read before the next tunnel can open
 	f.mu.Unlock()
-	_, _ = s.WriteHead(&response, false), s.Flush() // a reset shows when it is read
+	_, _ = s.WriteHead(&response, false), s.Flush() // a reset shows up in the next read
 	how := "closed"
 	if err := f.servePod(v, number); errors.As(err, new(*message.ResetError)) {
 		how = "reset"
@@ -158,10 +167,12 @@ func (f *fakeNode) acceptTunnel(s *h2.Stream) {
 	_ = v.Close()
 }
 
-// more makes the head of an answer long.
+// paddingByPath holds a header value that makes the response headers large, by
+// request path.
 var paddingByPath = map[string]string{"/long": strings.Repeat("x", 20000)}
 
-// serve is a pod. Its answers have the number of their connection; in HTTP/2 that to /slow takes a minute.
+// servePod serves HTTP on the tunnel v. Each response carries the connection's
+// number. Over HTTP/2, a request for /slow takes a minute.
 func (f *fakeNode) servePod(v *podTunnel, number int) error {
 	in := bufio.NewReader(v)
 	first, err := in.Peek(3)
@@ -199,7 +210,7 @@ func (f *fakeNode) servePod(v *podTunnel, number int) error {
 	}
 }
 
-// lease has a stream to h, as a request of HTTP/1.1 does.
+// acquireLease acquires a stream to h for a downstream HTTP/1.1 request.
 func (f *fakeNode) acquireLease(h *Host, b *Binding) *Lease {
 	f.t.Helper()
 	l, ok := h.TryAcquire(message.HTTP11, b)
@@ -212,13 +223,14 @@ func (f *fakeNode) acquireLease(h *Host, b *Binding) *Lease {
 	return &l
 }
 
-// use sends a request, gives the lease back, and returns the number of the connection, or the error.
+// sendAndRelease sends a request on l and releases it. It returns the number of
+// the connection that was used, or the error text.
 func sendAndRelease(l *Lease, path string) string {
 	defer l.Release()
 	head := &message.Head{Method: "GET", Scheme: "http", Authority: "a", Path: path}
 	err := l.Stream.WriteHead(head, true)
 	if err == nil {
-		_ = l.Stream.Flush() // the answer may be there already, and tells what is wrong
+		_ = l.Stream.Flush() // ReadHead reports any error
 		_, err = l.Stream.ReadHead(head)
 	}
 	if err == nil {
@@ -231,7 +243,8 @@ func sendAndRelease(l *Lease, path string) string {
 	return number
 }
 
-// goesOn wants the next request to go on the connection with that number.
+// wantRequestOnConn sends a request and verifies that it uses the connection
+// with the number want.
 func (f *fakeNode) wantRequestOnConn(h *Host, b *Binding, want string) {
 	f.t.Helper()
 	if got := sendAndRelease(f.acquireLease(h, b), "/"); got != want {
@@ -240,7 +253,9 @@ func (f *fakeNode) wantRequestOnConn(h *Host, b *Binding, want string) {
 	synctest.Wait()
 }
 
-// wantConnections wants the pods to have seen these connections, each "open" or how it has ended, and the open ones to be counted.
+// wantConnections verifies the state of every connection that the pods have
+// seen, which is "open" or a description of how it ended. It also verifies the
+// counts of open connections.
 func (f *fakeNode) wantConnections(h *Host, want ...string) {
 	f.t.Helper()
 	synctest.Wait()
@@ -266,7 +281,8 @@ func (f *fakeNode) wantConnections(h *Host, want ...string) {
 	}
 }
 
-// inBothVersions runs a test with pods that are spoken to in HTTP/1.1, and in HTTP/2.
+// withBothHTTPVersions runs do once with HTTP/1.1 and once with HTTP/2 as the
+// upstream protocol.
 func withBothHTTPVersions(t *testing.T, cfg compiled.Cluster, do func(f *fakeNode, h *Host)) {
 	t.Helper()
 	for name, protocol := range map[string]compiled.Protocol{

@@ -10,8 +10,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-// A zone fails, and outlier detection takes its endpoints out one after the other. Whoever is out is not picked any more, from the next pick on, and
-// the others share the load.
+// TestEjectedHostsAreSkippedImmediately simulates a zone failure in which
+// outlier detection ejects endpoints one by one. An ejected host must never be
+// picked, and the remaining hosts must share the load.
 func TestEjectedHostsAreSkippedImmediately(t *testing.T) {
 	for _, policy := range []compiled.LBPolicy{
 		compiled.LeastRequest, compiled.RoundRobin, compiled.RingHash, compiled.Maglev,
@@ -42,7 +43,9 @@ func TestEjectedHostsAreSkippedImmediately(t *testing.T) {
 	}
 }
 
-// What a level's health decides, such as how much goes to the next priority, follows soon after.
+// TestLargeClusterRebuildsLevelsAfterDelay verifies that the health of a
+// priority level, which controls failover, is updated shortly after a batch of
+// ejections.
 func TestLargeClusterRebuildsLevelsAfterDelay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, c := newEjectableCluster(2000, compiled.LeastRequest)
@@ -61,7 +64,8 @@ func TestLargeClusterRebuildsLevelsAfterDelay(t *testing.T) {
 	})
 }
 
-// failing makes a cluster of n endpoints that may all be ejected.
+// newEjectableCluster returns a cluster of n endpoints, all of which may be
+// ejected.
 func newEjectableCluster(n int, policy compiled.LBPolicy) (*Manager, *Cluster) {
 	o := testOutlierConfig()
 	o.MaxEjectionPercent = 100
@@ -77,7 +81,8 @@ func newEjectableCluster(n int, policy compiled.LBPolicy) (*Manager, *Cluster) {
 	return m, m.Get("c")
 }
 
-// All endpoints of a cluster fail in turn, with a pick after each.
+// BenchmarkSequentialEjections ejects all endpoints of a cluster one by one,
+// with a pick after each ejection.
 func BenchmarkSequentialEjections(b *testing.B) {
 	for _, n := range []int{100, 1000, 10000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
@@ -93,7 +98,8 @@ func BenchmarkSequentialEjections(b *testing.B) {
 	}
 }
 
-// A push about one endpoint of many, which the others know nothing of.
+// BenchmarkOneEndpointChanges measures a push that changes one endpoint of a
+// large cluster.
 func BenchmarkOneEndpointChanges(b *testing.B) {
 	for _, n := range []int{100, 1000, 10000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {

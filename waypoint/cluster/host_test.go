@@ -15,7 +15,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A connection is kept for the next request, and a lease says all that a record wants to know of it.
+// TestConnectionsAreReused verifies that a connection is pooled for the next
+// request, and that each lease carries the details that telemetry needs.
 func TestConnectionsAreReused(t *testing.T) {
 	withPeerInfo := podEndpoint(1)
 	withPeerInfo.Hops[1].Connect.WantsPeerInfo = true
@@ -46,7 +47,9 @@ func TestConnectionsAreReused(t *testing.T) {
 		})
 }
 
-// The connection that was used last is used next, so that the others run out. One that the endpoint has closed is passed over.
+// TestMostRecentIdleConnectionIsReused verifies that idle connections are
+// reused in LIFO order, so that surplus ones time out. A connection that the
+// endpoint has closed is skipped.
 func TestMostRecentIdleConnectionIsReused(t *testing.T) {
 	withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, h *Host) {
 		for _, l := range []*Lease{f.acquireLease(h, nil), f.acquireLease(h, nil), f.acquireLease(h, nil)} {
@@ -64,7 +67,8 @@ func TestMostRecentIdleConnectionIsReused(t *testing.T) {
 	})
 }
 
-// An answer that nobody waits for must not become that of the next request.
+// TestUnfinishedRequestEndsItsConnection verifies that the response to an
+// abandoned request cannot be mistaken for the response to the next request.
 func TestUnfinishedRequestEndsItsConnection(t *testing.T) {
 	withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, h *Host) {
 		l := f.acquireLease(h, nil)
@@ -76,7 +80,8 @@ func TestUnfinishedRequestEndsItsConnection(t *testing.T) {
 	})
 }
 
-// Idle connections are closed rather too early than too late: endpoints close their side, too.
+// TestIdleConnectionsAreClosed verifies that idle connections are closed early
+// rather than late, because endpoints also close idle connections.
 func TestIdleConnectionsAreClosed(t *testing.T) {
 	for _, c := range []struct {
 		idle time.Duration
@@ -96,7 +101,7 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 		})
 	}
 	withBothHTTPVersions(t, compiled.Cluster{IdleTimeout: 5 * time.Second}, func(f *fakeNode, h *Host) {
-		for range 4 { // each request begins the time anew
+		for range 4 { // each request restarts the idle timer
 			f.wantRequestOnConn(h, nil, "1")
 			time.Sleep(3100 * time.Millisecond)
 		}
@@ -105,7 +110,8 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 	})
 }
 
-// A cluster whose idle timeout has become long is not looked at each second any more, nor is one that has gone.
+// TestOnlyShortIdleTimeoutsUseFastSweep verifies that a cluster is no longer
+// swept every second once its idle timeout becomes long or it is removed.
 func TestOnlyShortIdleTimeoutsUseFastSweep(t *testing.T) {
 	withFakeNode(t, compiled.Cluster{IdleTimeout: time.Second}, func(f *fakeNode, _ *Host) {
 		for _, idle := range []time.Duration{0, shortIdleTimeout, shortIdleTimeout + 1, 1} {
@@ -122,12 +128,14 @@ func TestOnlyShortIdleTimeoutsUseFastSweep(t *testing.T) {
 	})
 }
 
-// grown is a tunnel whose window has grown for a long body.
+// A grownWindowConn simulates a tunnel whose receive window has grown for a
+// large body.
 type grownWindowConn struct{ message.Conn }
 
 func (grownWindowConn) Grown() int64 { return 1 }
 
-// An idle tunnel does not keep a large window from others for long.
+// TestIdleConnectionReleasesGrownWindow verifies that an idle tunnel with a
+// grown window is closed early, so that other streams can use that budget.
 func TestIdleConnectionReleasesGrownWindow(t *testing.T) {
 	withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, h *Host) {
 		large, usual := f.acquireLease(h, nil), f.acquireLease(h, nil)
@@ -145,7 +153,7 @@ func TestMaxConnectionDuration(t *testing.T) {
 		time.Sleep(4 * time.Second)
 		f.wantRequestOnConn(h, nil, "1")
 		l := f.acquireLease(h, nil)
-		if l.http1 != nil { // in HTTP/1.1 it ends with a request
+		if l.http1 != nil { // HTTP/1.1 checks the age on Release
 			time.Sleep(time.Second)
 		}
 		sendAndRelease(l, "/")
@@ -154,7 +162,9 @@ func TestMaxConnectionDuration(t *testing.T) {
 	})
 }
 
-// What a push changes of the way to an endpoint holds for the next request, whether the connection was idle or busy. All else leaves them alone.
+// TestDialSettingsChangeReplacesConnections verifies that a push that changes
+// the dial settings applies to the next request, whether the old connection was
+// idle or busy. Other changes keep the connections.
 func TestDialSettingsChangeReplacesConnections(t *testing.T) {
 	otherHops := podEndpoint(1)
 	otherHops.Hops[1].Connect.Authority = "10.0.0.1:81"
@@ -200,7 +210,8 @@ func TestDialSettingsChangeReplacesConnections(t *testing.T) {
 	}
 }
 
-// A connection that is being made in the old way carries no request.
+// TestDialSettingsChangeDuringDial verifies that a connection whose settings
+// changed while it was being dialed carries no request.
 func TestDialSettingsChangeDuringDial(t *testing.T) {
 	withBothHTTPVersions(t, compiled.Cluster{}, func(f *fakeNode, h *Host) {
 		f.setTunnelBehavior(500*time.Millisecond, false)
@@ -219,7 +230,8 @@ func TestDialSettingsChangeDuringDial(t *testing.T) {
 	})
 }
 
-// What lasts may go on unless TLS has come to protect its endpoint, or has become stricter.
+// TestAllowsLongLivedAfterTLSChange verifies that long-lived streams may
+// continue unless TLS to their endpoint was enabled or tightened.
 func TestAllowsLongLivedAfterTLSChange(t *testing.T) {
 	hops := func(key string) []compiled.Hop {
 		if key == "" {
@@ -241,7 +253,7 @@ func TestAllowsLongLivedAfterTLSChange(t *testing.T) {
 		},
 	}
 	for _, c := range []struct {
-		before, after string // the key of the TLS context
+		before, after string // keys of the TLS context
 		checks, holds bool
 	}{
 		{"", "", false, true}, {"", "", true, true}, {"", "a", false, false}, {"a", "", false, true},
@@ -280,7 +292,9 @@ func TestAllowsLongLivedAfterTLSChange(t *testing.T) {
 	}
 }
 
-// An endpoint that goes, alone or with its cluster, keeps no connection. What is under way finishes.
+// TestRemovedEndpointClosesConnections verifies that an endpoint that is
+// removed, alone or with its cluster, keeps no connections after its in-flight
+// requests finish.
 func TestRemovedEndpointClosesConnections(t *testing.T) {
 	for name, remove := range map[string]func(*fakeNode){
 		"alone": func(f *fakeNode) {
@@ -317,7 +331,9 @@ func TestRemovedEndpointClosesConnections(t *testing.T) {
 	})
 }
 
-// The addresses that clients ask for are forgotten when they have had neither a request nor a connection for a minute.
+// TestUnusedOriginalDstHostsExpire verifies that an ORIGINAL_DST host is
+// removed once it has no requests or connections and has been unused for a
+// minute.
 func TestUnusedOriginalDstHostsExpire(t *testing.T) {
 	to := &compiled.OriginalDst{
 		Hops:        func(netip.AddrPort) []compiled.Hop { return podEndpoint(1).Hops },
@@ -363,7 +379,9 @@ func TestUnusedOriginalDstHostsExpire(t *testing.T) {
 	}
 }
 
-// Of the idle connections that belong to single names the oldest gives way: to the hundredth other one, or at max_connections.
+// TestOldestBoundConnectionIsEvicted verifies that the oldest idle connection
+// with a Binding is closed when maxIdleBoundConns or max_connections is
+// reached.
 func TestOldestBoundConnectionIsEvicted(t *testing.T) {
 	name := func(i int) *Binding { return &Binding{ServerName: fmt.Sprint(i)} }
 	withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, h *Host) {
@@ -390,7 +408,7 @@ func TestOldestBoundConnectionIsEvicted(t *testing.T) {
 		}
 		f.wantRequestOnConn(h, name(100), "100")
 		f.wantRequestOnConn(h, name(100), "100")
-		f.wantRequestOnConn(h, name(101), "101") // in the place of the only one without a request
+		f.wantRequestOnConn(h, name(101), "101") // evicts the only idle connection
 		time.Sleep(30 * time.Second)
 		synctest.Wait()
 		if n := h.Stats.ConnectActive.Load(); n != maxIdleBoundConns || f.tunnels[99].endReason == "" {

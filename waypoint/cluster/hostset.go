@@ -7,15 +7,17 @@ import (
 	"time"
 )
 
-// hostSet is hosts to pick from. A pick by weight costs the same few steps however many there are, and takes no lock.
+// A hostSet is a set of hosts from which the load balancer picks. A weighted
+// pick takes only a few steps even in a large set, and needs no lock.
 type hostSet struct {
 	hosts             []*Host
-	totalWeight       uint64   // sum of weights
-	cumulativeWeights []uint64 // for each host, the sum of the weights up to its own
-	weightGCD         uint64   // the greatest that all weights have
-	// newest is when the most recent host joined the cluster.
+	totalWeight       uint64
+	cumulativeWeights []uint64 // prefix sums of the hosts' weights
+	weightGCD         uint64   // greatest common divisor of the weights
+	// newestHostAt is the time at which the most recent host joined the
+	// cluster.
 	newestHostAt time.Time
-	// turns is set for the policy that goes by load reports.
+	// loadWeights is set only if the cluster balances by load reports.
 	loadWeights *loadWeights
 }
 
@@ -30,7 +32,8 @@ func (g *hostSet) add(h *Host) {
 	}
 }
 
-// uniform tells whether all weights are equal, so that they need not be looked at.
+// hasEqualWeights reports whether all hosts have the same weight, so that
+// weights can be ignored.
 func (g *hostSet) hasEqualWeights() bool { return g.totalWeight == g.weightGCD*uint64(len(g.hosts)) }
 
 func (g *hostSet) pickRandom() *Host {
@@ -40,25 +43,28 @@ func (g *hostSet) pickRandom() *Host {
 	return g.hostAtWeight(rand.Uint64N(g.totalWeight))
 }
 
-// at returns the host whose share of the sum of weights x is in.
+// hostAtWeight returns the host whose range of cumulative weight contains x,
+// which must be less than g.totalWeight.
 func (g *hostSet) hostAtWeight(x uint64) *Host {
 	i, found := slices.BinarySearch(g.cumulativeWeights, x)
-	if found { // it is where the next one's begins
+	if found { // x is the start of the next host's range
 		i++
 	}
 	return g.hosts[i]
 }
 
-// evenly returns the host of the nth turn of a round robin by weight: in as many turns as the sum of weights, each host has as many as its weight, and they
-// lie far apart.
+// pickWeightedRoundRobin returns the host for the nth pick of a weighted round
+// robin. In each cycle, every host is picked in proportion to its weight, and
+// its picks are spread evenly.
 func (g *hostSet) pickWeightedRoundRobin(n uint64) *Host {
 	turns := g.totalWeight / g.weightGCD
 	high, low := bits.Mul64(n%turns, goldenStride(turns))
 	return g.hostAtWeight(bits.Rem64(high, low, turns) * g.weightGCD)
 }
 
-// stride is a step with which one comes by all of n places before the first one again, and never soon near one where one has been: next to the
-// golden section of n, and without a common divisor.
+// goldenStride returns a step size that visits all n positions of a cycle
+// before repeating, and keeps consecutive positions far apart. It is close to n
+// divided by the golden ratio, and coprime to n.
 func goldenStride(n uint64) uint64 {
 	s := max(uint64(float64(n)*0.6180339887498949), 1)
 	for gcd(s, n) != 1 {

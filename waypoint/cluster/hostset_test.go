@@ -17,12 +17,13 @@ func newWeightedHostSet(weights ...uint32) *hostSet {
 	return g
 }
 
-// Each host has as many turns as its weight, and no burst of them.
+// TestWeightedRoundRobinSpreadsPicks verifies that each host is picked in
+// proportion to its weight, without long runs of the same host.
 func TestWeightedRoundRobinSpreadsPicks(t *testing.T) {
 	for _, c := range []struct {
 		weights []uint32
 		turns   int
-		longest int // as many in a row of one host
+		longest int // longest allowed run of one host
 	}{
 		{[]uint32{1, 1}, 2, 1},
 		{[]uint32{1, 2}, 3, 2},
@@ -54,7 +55,8 @@ func TestWeightedRoundRobinSpreadsPicks(t *testing.T) {
 	}
 }
 
-// One of many endpoints has another weight than the others.
+// BenchmarkPickByWeight measures picks from a set in which one host has a
+// different weight.
 func BenchmarkPickByWeight(b *testing.B) {
 	for _, n := range []int{100, 1000, 10000} {
 		weights := make([]uint32, n)

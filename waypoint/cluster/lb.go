@@ -11,41 +11,49 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-// PickContext is what load balancing knows of a request or connection.
+// A PickContext holds the properties of a request or connection that load
+// balancing uses.
 type PickContext struct {
-	// OriginalDst is the tunnel's destination, for clusters that go there.
+	// OriginalDst is the tunnel's destination. It is used by ORIGINAL_DST
+	// clusters.
 	OriginalDst netip.AddrPort
-	// Name is the host that the client asks for, by the request's authority or by the SNI of a session, for clusters whose endpoints are
-	// chosen so. NamePort is that of names without one; 0: the cluster's.
+	// DynamicHost is the host that the client requested, taken from the
+	// request's authority or the session's SNI. It is used by clusters whose
+	// endpoints are DNS names chosen by clients. DynamicPort applies if
+	// DynamicHost has no port; zero means the cluster's configured port.
 	DynamicHost string
 	DynamicPort uint16
-	// Skip are hosts that earlier attempts of the same request went to (retry predicate previous_hosts); a pick avoids them
-	// for SkipAttempts tries and then takes what comes.
+	// SkipHosts lists the hosts used by earlier attempts of the same request
+	// (the previous_hosts retry predicate). Pick chooses again up to
+	// SkipAttempts times to avoid them, and then accepts any host.
 	SkipHosts    []*Host
 	SkipAttempts int
-	// SkipPriorities has the bits of priorities to leave out, as long as others have anybody (retry_priority previous_priorities).
+	// SkipPriorities is a bit mask of priorities to exclude, as long as another
+	// priority has a usable host (the previous_priorities retry priority).
 	SkipPriorities uint16
-	// Hash is the request's (route.Forward.Hash), for RING_HASH and MAGLEV; without HasHash these pick at random.
+	// Hash is the request's hash (route.Forward.Hash) for RING_HASH and MAGLEV.
+	// If HasHash is false, these policies pick at random.
 	Hash    uint64
 	HasHash bool
 }
 
-// ErrNoHealthyHost means that there is nobody to send to: 503, flag UH.
+// ErrNoHealthyHost means that the cluster has no usable host, which results in
+// a 503 with the response flag UH.
 var ErrNoHealthyHost = errors.New("no healthy upstream")
 
 // Pick chooses a host. It selects a priority, then a locality if
 // LB.LocalityWeighted is set, and then a host by the cluster's policy:
-//
-//   - LEAST_REQUEST is described in leastrequest.go.
+//   - LEAST_REQUEST is described in lb_leastrequest.go.
 //   - ROUND_ROBIN takes the hosts in turn, in proportion to their weights.
 //   - RANDOM ignores endpoint weights, as it does in Envoy.
 //   - RING_HASH and MAGLEV look up the request's hash in a table of the hosts.
-//   - Balancing by load reports is described in turns.go.
+//   - Balancing by load reports is described in lb_wrr.go.
 //
 // Ejected hosts count as unhealthy, and new hosts get less traffic during slow
 // start.
 //
-// It may wait for a DNS lookup, or for the first endpoints of a new cluster. Errors are ErrNoHealthyHost and *NameError.
+// Pick may wait for a DNS lookup, or for the first endpoints of a new cluster.
+// An error is either [ErrNoHealthyHost] or a *NameError.
 func (c *Cluster) Pick(p *PickContext) (*Host, error) {
 	v := c.snapshot.Load()
 	if v.warming != nil {
@@ -101,8 +109,10 @@ func (c *Cluster) pickOriginalDst(v *clusterSnapshot, p *PickContext) (*Host, er
 	return got.(*Host), nil
 }
 
-// choose picks the priority: each takes what its health allows of what the ones before it left. draw is from [0, 1). skip has the bits of
-// those that are left out, unless nobody else is there.
+// choosePriority selects a priority level using draw, a number in [0, 1). Each
+// level receives as much of the remaining traffic as its health allows. Levels
+// whose bits are set in skip are excluded, unless no other level has capacity.
+// It may return nil if no level has capacity.
 func (v *clusterSnapshot) choosePriority(draw float64, skip uint16) *priorityLevel {
 	if len(v.levels) == 1 {
 		return &v.levels[0]
@@ -122,7 +132,8 @@ func (v *clusterSnapshot) choosePriority(draw float64, skip uint16) *priorityLev
 	if total == 0 {
 		return nil
 	}
-	// With less than 1 in total the shares are scaled up, so that no request goes nowhere.
+	// If the total capacity is below 1, scale the shares up so that every
+	// request is assigned a level.
 	x := draw * min(1, total)
 	for i := range n {
 		if x < health[i] {
@@ -130,7 +141,7 @@ func (v *clusterSnapshot) choosePriority(draw float64, skip uint16) *priorityLev
 		}
 		x -= health[i]
 	}
-	for i := n - 1; i >= 0; i-- { // rounding
+	for i := n - 1; i >= 0; i-- { // reached only through rounding errors
 		if health[i] > 0 {
 			return &v.levels[i]
 		}
@@ -138,7 +149,9 @@ func (v *clusterSnapshot) choosePriority(draw float64, skip uint16) *priorityLev
 	return nil
 }
 
-// draw picks by what the levels know.
+// pickByPolicy picks a host from the priority levels of v with the cluster's
+// load balancing policy. The host may have been ejected since the levels were
+// built. It returns nil if there is no host.
 func (c *Cluster) pickByPolicy(v *clusterSnapshot, p *PickContext, attempt int) *Host {
 	switch v.cfg.LB.Policy {
 	case compiled.RingHash, compiled.Maglev:
@@ -168,11 +181,14 @@ func (c *Cluster) pickByPolicy(v *clusterSnapshot, p *PickContext, attempt int) 
 	return h
 }
 
-// slowStartDraws bounds how often a new host is passed over for another draw: where all hosts are new, four of five picks end before
-// the bound, and the fifth takes what it drew last.
+// maxSlowStartDraws limits how often a pick is repeated because it chose a host
+// in slow start. If all hosts are new, four out of five picks finish within the
+// limit, and the rest use their last draw.
 const maxSlowStartDraws = 16
 
-// warmth is the part of its share that a host gets as yet: drawing again with the rest gives each host weight × warmth.
+// slowStartFactor returns the fraction of its normal traffic that h should
+// currently receive. Accepting a pick with this probability multiplies the
+// host's effective weight by the factor.
 func (h *Host) slowStartFactor(s *compiled.SlowStart) float64 {
 	age := time.Since(h.createdAt)
 	if age >= s.Window {
@@ -197,7 +213,8 @@ func (c *Cluster) pickFrom(v *clusterSnapshot, l *hostSet) *Host {
 	}
 }
 
-// pickHashed sends equal hashes to the same priority, too, as in Envoy.
+// pickHashed picks a host for RING_HASH or MAGLEV. As in Envoy, the hash also
+// selects the priority, so equal hashes use the same level.
 func (v *clusterSnapshot) pickHashed(p *PickContext, attempt int) *Host {
 	hash := p.Hash
 	if !p.HasHash {

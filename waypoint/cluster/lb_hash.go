@@ -10,22 +10,28 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// table maps a request's hash to a host, in Envoy's way down to the hashes, so that both send a request to the same endpoint. attempt is 0, and more
-// when earlier answers were not wanted.
+// A hashTable maps a request's hash to a host for consistent hashing. The
+// implementations match Envoy's exactly, so that both proxies send a request to
+// the same endpoint. attempt is 0 at first, and higher when the caller has
+// rejected earlier results.
 type hashTable interface {
 	hostFor(hash uint64, attempt int) *Host
 }
 
-// part is a host's part of the table; the parts of all hosts are 1 together. A host is hashed by its address as Envoy prints it.
+// A hostShare is the fraction of a hashTable that belongs to one host. The
+// fractions of all hosts sum to 1. A host is hashed by its address as Envoy
+// prints it.
 type hostShare struct {
 	host     *Host
 	fraction float64
 }
 
-// maxRing is RingHashLbConfig.maximum_ring_size, Envoy's default and the most that it takes.
+// maxRingSize is Envoy's default, and also its upper limit, for
+// RingHashLbConfig.maximum_ring_size.
 const maxRingSize = 8 << 20
 
-// ring is RING_HASH (ketama): each host stands at several points of a circle, and a hash goes to the next point.
+// A hashRing implements RING_HASH (ketama). Each host has several entries on
+// the ring, and a hash maps to the next entry.
 type hashRing []ringEntry
 
 type ringEntry struct {
@@ -33,7 +39,9 @@ type ringEntry struct {
 	host *Host
 }
 
-// newRing gives each host points by its part. The ring is as large as it takes to give the smallest part whole points.
+// newHashRing builds a ring of at least size entries, divided among the hosts
+// by their shares. The ring is enlarged as needed to give the smallest share a
+// whole number of entries.
 func newHashRing(shares []hostShare, size uint64) hashRing {
 	minFraction := 1.0
 	for _, s := range shares {
@@ -59,15 +67,17 @@ func (r hashRing) hostFor(hash uint64, attempt int) *Host {
 	if len(r) == 0 {
 		return nil
 	}
-	i, _ := slices.BinarySearchFunc(r, hash, func(p ringEntry, hash uint64) int { return cmp.Compare(p.hash, hash) }) // the first of equal ones
+	// Finds the first of equal hashes.
+	i, _ := slices.BinarySearchFunc(r, hash, func(p ringEntry, hash uint64) int { return cmp.Compare(p.hash, hash) })
 	return r[(i+attempt)%len(r)].host
 }
 
-// maglev is MAGLEV (Eisenbud and others, "Maglev: A Fast and Reliable Software Network Load Balancer", 3.4): hosts take turns to
-// fill a table, each in an order of its own.
+// A maglevTable implements MAGLEV (Eisenbud et al., "Maglev: A Fast and
+// Reliable Software Network Load Balancer", 3.4). The hosts take turns filling
+// the table, each following its own permutation.
 type maglevTable []*Host
 
-// The bounds of MaglevLbConfig.table_size, and what Envoy takes without one.
+// Envoy's default and maximum for MaglevLbConfig.table_size.
 const (
 	defaultMaglevSize = 65537
 	maxMaglevSize     = 5000011
@@ -87,7 +97,7 @@ func newMaglevTable(shares []hostShare, size uint64) maglevTable {
 	for i, s := range shares {
 		key := s.host.DisplayName()
 		seeded := xxhash.NewWithSeed(1)
-		_, _ = seeded.WriteString(key) // a hash takes everything
+		_, _ = seeded.WriteString(key) // writing to a hash never fails
 		orders[i] = order{offset: xxhash.Sum64String(key) % n, skip: seeded.Sum64()%(n-1) + 1}
 		maxFraction = max(maxFraction, s.fraction)
 	}
@@ -96,7 +106,8 @@ func newMaglevTable(shares []hostShare, size uint64) maglevTable {
 	for turn := 1; ; turn++ {
 		for i, s := range shares {
 			o := &orders[i]
-			// The host with the largest part takes a place each turn, the others as often as their part is of that.
+			// The host with the largest share takes a slot on every turn. The
+			// others take slots in proportion to their shares.
 			if float64(turn)*s.fraction < o.target {
 				continue
 			}
@@ -125,12 +136,15 @@ func (m maglevTable) hostFor(hash uint64, attempt int) *Host {
 	return m[hash%uint64(len(m))]
 }
 
-// prime is the table's size: Envoy refuses one that is not prime; a size that is not would leave places that no host can reach.
+// maglevTableSize returns the table size for the configured size n, rounded up
+// to a prime. With any other size, some slots would be unreachable for a host.
+// Envoy rejects sizes that are not prime.
 func maglevTableSize(n uint64) uint64 {
 	if n < 2 {
 		n = defaultMaglevSize
 	}
-	for n = min(n, maxMaglevSize); n < maxMaglevSize && !new(big.Int).SetUint64(n).ProbablyPrime(0); { // exact below 2^64
+	// Exact below 2^64.
+	for n = min(n, maxMaglevSize); n < maxMaglevSize && !new(big.Int).SetUint64(n).ProbablyPrime(0); {
 		n++
 	}
 	return n

@@ -16,12 +16,13 @@ func makeEndpoints(n int) []*compiled.Endpoint {
 	return out
 }
 
-// hashed picks for n hashes and returns where each went.
+// pickByHashes picks a host for each of n hashes and returns the host keys by
+// hash.
 func pickByHashes(t *testing.T, c *Cluster, n int) map[uint64]string {
 	t.Helper()
 	out := map[uint64]string{}
 	for i := range n {
-		hash := uint64(i) * 0x9e3779b97f4a7c15 // spread over all of 64 bits
+		hash := uint64(i) * 0x9e3779b97f4a7c15 // spread over all 64 bits
 		h, err := c.Pick(&PickContext{Hash: hash, HasHash: true})
 		if err != nil {
 			t.Fatal(err)
@@ -36,8 +37,9 @@ var hashPolicies = map[string]compiled.LBConfig{
 	"maglev": {Policy: compiled.Maglev, MaglevTableSize: 65537},
 }
 
-// Equal hashes go to the same host, hosts get their share, and a host that comes takes from the others and moves nothing between
-// them.
+// TestConsistentHashing verifies that equal hashes go to the same host and that
+// hosts get even shares. Adding a host must move hashes mainly to that host,
+// not among the existing ones.
 func TestConsistentHashing(t *testing.T) {
 	for name, lb := range hashPolicies {
 		t.Run(name, func(t *testing.T) {
@@ -67,7 +69,9 @@ func TestConsistentHashing(t *testing.T) {
 					}
 				}
 			}
-			if moved < 400 || moved > 1500 || strayed > 500 { // the others give up points of the ring, or places in the table, for it
+			// The existing hosts lose ring entries or table slots to the new
+			// one, so a few hashes move among them.
+			if moved < 400 || moved > 1500 || strayed > 500 {
 				t.Errorf("a sixth host: %d of 5000 moved, %d of them not to it", moved, strayed)
 			}
 		})
@@ -91,7 +95,8 @@ func TestHashingFollowsWeightAndHealth(t *testing.T) {
 	}
 }
 
-// Another attempt goes to another host; a request without a hash to any.
+// TestHashingRetriesAndWithoutHash verifies that a retry goes to a different
+// host, and that requests without a hash are spread over all hosts.
 func TestHashingRetriesAndWithoutHash(t *testing.T) {
 	for name, lb := range hashPolicies {
 		_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: makeEndpoints(4), LB: lb})
@@ -107,7 +112,7 @@ func TestHashingRetriesAndWithoutHash(t *testing.T) {
 				stuck++
 			}
 		}
-		if stuck > 4 { // six points of a ring in a row may belong to one of four hosts
+		if stuck > 4 { // six adjacent entries may share a host
 			t.Errorf("%s: %d of 200 second attempts went to the same host", name, stuck)
 		}
 		if s := pickShares(t, c, 400); len(s) != 4 {
@@ -116,7 +121,8 @@ func TestHashingRetriesAndWithoutHash(t *testing.T) {
 	}
 }
 
-// The places that Envoy gives hosts: xxHash64 of "address_index" on the ring, hash modulo size in the table.
+// TestHashRingLookup verifies that the ring is sorted and that a hash maps to
+// the first entry at or after it, as in Envoy.
 func TestHashRingLookup(t *testing.T) {
 	_, c := newSingleCluster(t, &compiled.Cluster{
 		Endpoints: makeEndpoints(2), LB: compiled.LBConfig{Policy: compiled.RingHash, MinRingSize: 4},
@@ -154,7 +160,8 @@ func TestLocalityWeights(t *testing.T) {
 		compiled.Random, compiled.LeastRequest, compiled.RoundRobin, compiled.RingHash, compiled.Maglev,
 	} {
 		lb := compiled.LBConfig{Policy: policy, LocalityWeighted: true, MinRingSize: 1024, MaglevTableSize: 65537}
-		// Three hosts to one, and yet each locality gets its weight.
+		// Locality a has three hosts and b has one, but each locality still
+		// gets its configured weight.
 		_, c := newSingleCluster(t, &compiled.Cluster{LB: lb, Endpoints: []*compiled.Endpoint{
 			in("10.0.0.1:80", "a", 25, up), in("10.0.0.2:80", "a", 25, up), in("10.0.0.3:80", "a", 25, up),
 			in("10.0.1.1:80", "b", 75, up), in("10.0.2.1:80", "c", 0, up)}})
@@ -163,14 +170,14 @@ func TestLocalityWeights(t *testing.T) {
 			t.Errorf("policy %d: weights 25 and 75: %v", policy, s)
 		}
 	}
-	// Half of b is down: it keeps 1.4 × 0.5 of its weight.
+	// Half of b is down, so it keeps 1.4 × 0.5 of its weight.
 	lb := compiled.LBConfig{Policy: compiled.Random, LocalityWeighted: true}
 	_, c := newSingleCluster(t, &compiled.Cluster{LB: lb, Endpoints: []*compiled.Endpoint{
 		in("10.0.0.1:80", "a", 50, up), in("10.0.1.1:80", "b", 50, up), in("10.0.1.2:80", "b", 50, down)}})
 	if s := pickShares(t, c, 12000); !approxEqual(s["10.0.1.1:80"], 0.7/1.7) {
 		t.Errorf("half of b is down: %v", s)
 	}
-	// No locality has a weight: as if there were none.
+	// If no locality has a weight, localities are ignored.
 	_, c = newSingleCluster(t, &compiled.Cluster{
 		LB: lb, Endpoints: []*compiled.Endpoint{in("10.0.0.1:80", "a", 0, up), in("10.0.1.1:80", "b", 0, up)},
 	})

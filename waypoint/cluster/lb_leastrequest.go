@@ -8,12 +8,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-// maxCandidates limits how many hosts a weighted pick compares, so that its cost
-// does not grow with the cluster. With this many, sampling changes a host's
-// expected traffic by only a few percent of its value.
+// maxCandidates limits how many hosts a weighted pick compares, so that its
+// cost does not grow with the cluster. With this many, sampling changes a
+// host's expected traffic by only a few percent of its value.
 const maxCandidates = 32
 
-// leastRequest picks a host for LEAST_REQUEST. turn counts the cluster's picks.
+// pickLeastRequest picks a host for LEAST_REQUEST. turn counts the cluster's
+// picks.
 //
 // Like Envoy, it has two modes. If all weights are equal, it returns the least
 // busy of ChoiceCount random hosts. If they differ, or a host is in slow start,
@@ -35,8 +36,8 @@ func (g *hostSet) pickLeastRequest(lb *compiled.LBConfig, turn *atomic.Uint64) *
 	return best
 }
 
-// byEffectiveWeight picks a host in proportion to its weight, reduced by its
-// active requests and by slow start. slowStart may be nil.
+// pickByEffectiveWeight picks a host in proportion to its weight, reduced by
+// its active requests and by slow start. slowStart may be nil.
 func (g *hostSet) pickByEffectiveWeight(slowStart *compiled.SlowStart, turn uint64) *Host {
 	var candidates [maxCandidates]*Host
 	var upTo [maxCandidates]float64
@@ -44,7 +45,7 @@ func (g *hostSet) pickByEffectiveWeight(slowStart *compiled.SlowStart, turn uint
 	for i := range n {
 		h, weight := g.hosts[i], 1.0
 		if len(g.hosts) > maxCandidates {
-			h = g.pickRandom() // The draw has already applied the weight.
+			h = g.pickRandom() // the draw already applies the weight
 		} else {
 			weight = float64(max(h.Endpoint().Weight, 1))
 		}
@@ -62,5 +63,5 @@ func (g *hostSet) pickByEffectiveWeight(slowStart *compiled.SlowStart, turn uint
 			return candidates[i]
 		}
 	}
-	return candidates[rand.IntN(n)] // All hosts are at the very start of slow start.
+	return candidates[rand.IntN(n)] // all hosts have just begun slow start
 }

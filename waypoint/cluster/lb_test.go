@@ -14,7 +14,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-// laidOut makes endpoints of words, one for each priority: "+" is a healthy one, "-" an unhealthy one, "d" one that is degraded, "." none.
+// endpointsFromLayout builds endpoints from one word per priority. In a word,
+// "+" is a healthy endpoint, "-" an unhealthy one and "d" a degraded one. "."
+// is an empty priority.
 func endpointsFromLayout(priorities string) (all []*compiled.Endpoint) {
 	for p, word := range strings.Fields(priorities) {
 		for i, c := range strings.Trim(word, ".") {
@@ -25,23 +27,24 @@ func endpointsFromLayout(priorities string) (all []*compiled.Endpoint) {
 	return all
 }
 
-// How many of a hundred requests each priority gets. Hashes decide that without chance.
+// TestPriorityTrafficShares verifies how many of 100 requests each priority
+// gets. It uses hashing policies to make the result deterministic.
 func TestPriorityTrafficShares(t *testing.T) {
 	for _, c := range []struct {
 		priorities string
-		threshold  float64 // of panic
+		threshold  float64 // the panic threshold
 		want       string
 	}{
 		{"++ ++", 0, "map[0:100]"},
 		{"+++- +", 0, "map[0:100]"},
 		{"++- +", 0, "map[0:94 1:6]"},
 		{"+-- +-- +", 0, "map[0:47 1:47 2:6]"},
-		{"+----- +--", 0, "map[0:34 1:66]"}, // too few for all: the shares grow alike
+		{"+----- +--", 0, "map[0:34 1:66]"}, // capacity below 1 scales the shares up
 		{"-- d", 0, "map[1:100]"},
 		{". +", 0, "map[1:100]"},
 		{"-- --", 0, "map[]"},
 		{"--", 0, "map[]"},
-		{"-- --", 50, "map[0:50 1:50]"}, // If all priorities panic, their size decides.
+		{"-- --", 50, "map[0:50 1:50]"}, // if all priorities panic, size decides
 		{"+--- ----", 50, "map[0:50 1:50]"},
 		{". -", 50, "map[1:100]"},
 		{"-- +", 50, "map[1:100]"},
@@ -66,7 +69,8 @@ func TestPriorityTrafficShares(t *testing.T) {
 	}
 }
 
-// turnsOf picks so many times, and returns the last numbers of the addresses.
+// pickSequence picks a host n times and returns the last octets of the picked
+// addresses.
 func pickSequence(c *Cluster, n int, p PickContext) (s string) {
 	for range n {
 		if h, err := c.Pick(&p); err == nil {
@@ -107,7 +111,8 @@ func TestRoundRobinOrder(t *testing.T) {
 			t.Errorf("%s: %s, want %s", c.name, got, c.want)
 		}
 	}
-	for attempts, want := range []string{"2", "3", "1", "1"} { // the hosts of earlier attempts are passed over so many times
+	// Times that previous hosts are skipped.
+	for attempts, want := range []string{"2", "3", "1", "1"} {
 		_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: makeEndpoints(3), LB: robin})
 		if got := pickSequence(c, 1, PickContext{SkipHosts: c.Hosts()[1:], SkipAttempts: attempts}); got != want {
 			t.Errorf("%d attempts: %s, want %s", attempts, got, want)
@@ -115,11 +120,14 @@ func TestRoundRobinOrder(t *testing.T) {
 	}
 }
 
-// With equal weights, LEAST_REQUEST picks the least busy of its choices. With
-// unequal weights, traffic is proportional to weight / (active requests + 1).
+// TestLeastRequestByWeight verifies that LEAST_REQUEST picks the least busy of
+// its choices if weights are equal. With unequal weights, traffic is
+// proportional to weight / (active requests + 1).
 func TestLeastRequestByWeight(t *testing.T) {
 	for _, c := range []struct {
-		weight, active int     // of the second host; the first has weight 1 and one request
+		// weight and active describe the second host. The first host has weight
+		// 1 and one active request.
+		weight, active int
 		want           float64 // fraction of the picks that the second host gets
 	}{{1, 0, 1}, {1, 2, 0}, {3, 1, 0.75}, {19, 1, 0.95}, {2, 3, 0.5}, {3, 0, 6.0 / 7}, {2, 35, 0.1}} {
 		_, cluster := newSingleCluster(t,
@@ -135,7 +143,8 @@ func TestLeastRequestByWeight(t *testing.T) {
 	}
 }
 
-// A large cluster is sampled. Weights and active requests still apply once each.
+// TestLeastRequestInLargeCluster verifies that weights and active requests each
+// apply exactly once when a large cluster is sampled.
 func TestLeastRequestInLargeCluster(t *testing.T) {
 	all := makeEndpoints(200)
 	for _, e := range all[:100] {
@@ -154,7 +163,9 @@ func TestLeastRequestInLargeCluster(t *testing.T) {
 	}
 }
 
-// A locality's weight is that of its own priority's hosts, and its hosts share it by theirs.
+// TestLocalityTrafficShares verifies that a locality's share depends only on
+// its hosts in the same priority, and that these hosts divide it by their
+// weights.
 func TestLocalityTrafficShares(t *testing.T) {
 	all := endpointsFromLayout("+++-+- +")
 	for i, zone := range "aabbcda" {
@@ -174,14 +185,15 @@ func TestLocalityTrafficShares(t *testing.T) {
 	if got != "10.0.0.1:80 1/24, 10.0.0.2:80 3/24, 10.0.0.3:80 8/24, 10.0.0.5:80 12/24, " {
 		t.Errorf("in a table: %s", got)
 	}
-	const stays = 1.4 * 4 / 6 // in the first priority
+	const stays = 1.4 * 4 / 6 // traffic that stays in priority 0
 	if s := pickShares(t, c, 12000); !approxEqual(s["10.0.0.3:80"], stays*1.4/5.4) ||
 		!approxEqual(s["10.0.0.5:80"], stays*3/5.4) || !approxEqual(s["10.0.0.1:80"], stays*0.5/5.4) {
 		t.Errorf("by turns: %v", s)
 	}
 }
 
-// The tables are Envoy's down to each place, so that both send a hash to the same endpoint.
+// TestHashTablesMatchEnvoy verifies every slot of the ring and Maglev tables,
+// so that this proxy and Envoy send a hash to the same endpoint.
 func TestHashTablesMatchEnvoy(t *testing.T) {
 	hosts := func(weights ...float64) (all []hostShare) {
 		for i, w := range weights {
@@ -220,7 +232,8 @@ func TestHashTablesMatchEnvoy(t *testing.T) {
 	if first := xxhash.Sum64String("127.0.0.1:90_0"); !slices.Contains(r, ringEntry{first, six[0].host}) {
 		t.Error("the first host's first point is missing")
 	}
-	for size, want := range map[uint64]int{0: 4, 4: 4, 5: 8} { // whole points for the smallest part
+	// Whole entries for the smallest share.
+	for size, want := range map[uint64]int{0: 4, 4: 4, 5: 8} {
 		if n := len(newHashRing(hosts(0.25, 0.75), size)); n != want {
 			t.Errorf("a ring of at least %d has %d points", size, n)
 		}
@@ -236,12 +249,13 @@ func TestHashTablesMatchEnvoy(t *testing.T) {
 	}
 }
 
-// The weights by load: the highest is the most that there is, and who has none gets the median.
+// TestComputeLoadWeights verifies that the highest weight is scaled to
+// math.MaxUint16, and that a host without a report gets the median.
 func TestComputeLoadWeights(t *testing.T) {
 	cfg := &compiled.LoadReportConfig{Blackout: 10, Expiration: 20}
 	for _, c := range []struct {
 		weights []uint32
-		now     int64 // all have reported at 100
+		now     int64 // all hosts reported at time 100
 		want    string
 	}{
 		{[]uint32{1, 3, 5, 0}, 110, "&[13107 39321 65535 39321]"},
@@ -266,7 +280,9 @@ func TestComputeLoadWeights(t *testing.T) {
 	}
 }
 
-// Ejections to the second, and the place that each takes of max_ejection_percent: it is given back, and kept over pushes.
+// TestEjectionLifecycle verifies the exact duration of ejections. It also
+// verifies that an ejection counts against max_ejection_percent until it ends,
+// even across pushes.
 func TestEjectionLifecycle(t *testing.T) {
 	o := testOutlierConfig()
 	o.MaxEjectionPercent, o.SplitLocalOrigin, o.EnforceGatewayFailure = 25, true, 100
@@ -287,7 +303,8 @@ func TestEjectionLifecycle(t *testing.T) {
 		if m.Update(fourHostConfig(o)); fail(b) {
 			t.Error("a push makes room for another ejection")
 		}
-		reportOutcomes(a, ServerError, GatewayError, ConnectFailed) // of requests that were under way
+		// Results of requests already in flight.
+		reportOutcomes(a, ServerError, GatewayError, ConnectFailed)
 		if d := out(a); d != 30*time.Second || pickShares(t, c, 200)[a.Key] == 0 {
 			t.Errorf("it is out for %v", d)
 		}
@@ -323,7 +340,9 @@ func TestEjectionLifecycle(t *testing.T) {
 	})
 }
 
-// An answer that is well ends a row of gateway errors, and a limit of nothing is none.
+// TestSuccessResetsGatewayErrorCount verifies that a successful response ends a
+// run of gateway errors, and that a threshold of 0 disables ejection for that
+// kind of failure.
 func TestSuccessResetsGatewayErrorCount(t *testing.T) {
 	o := testOutlierConfig()
 	o.Consecutive5xx, o.EnforceGatewayFailure = 0, 100
@@ -340,7 +359,9 @@ func TestSuccessResetsGatewayErrorCount(t *testing.T) {
 	})
 }
 
-// Each interval counts by itself, and so do answers and connections. Hosts that are out, or have had no request, are nobody to compare with.
+// TestFailurePercentageIsPerInterval verifies that each interval is counted
+// separately, as are responses and connections. Ejected hosts and hosts without
+// requests do not count toward the minimum number of hosts.
 func TestFailurePercentageIsPerInterval(t *testing.T) {
 	o := testOutlierConfig()
 	o.Consecutive5xx, o.ConsecutiveLocalOriginFailure, o.SplitLocalOrigin, o.MaxEjectionPercent, o.BaseEjectionTime = 0,
@@ -380,7 +401,9 @@ func TestFailurePercentageIsPerInterval(t *testing.T) {
 	}
 }
 
-// The levels of a large cluster follow each wave of ejections, not only the first.
+// TestLevelsRebuildAfterEachEjectionBatch verifies that a large cluster's
+// priority levels are rebuilt after every batch of ejections, not only the
+// first.
 func TestLevelsRebuildAfterEachEjectionBatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, c := newEjectableCluster(largeClusterSize, compiled.Random)
@@ -397,7 +420,8 @@ func TestLevelsRebuildAfterEachEjectionBatch(t *testing.T) {
 	})
 }
 
-// A push about some clusters leaves the others alone, and what readers have is never changed under them.
+// TestUpdateOnlyLeavesOtherClusters verifies that a partial update does not
+// touch unchanged clusters, and never modifies a map that readers already hold.
 func TestUpdateOnlyLeavesOtherClusters(t *testing.T) {
 	m, c := newSingleCluster(t, &compiled.Cluster{Endpoints: makeEndpoints(1)})
 	before, view := m.All(), c.snapshot.Load()

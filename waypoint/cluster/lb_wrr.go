@@ -13,15 +13,18 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
-// reported is what a host's load reports have made of it. Times are Unix nanoseconds, 0 for never.
+// hostLoad holds the weight derived from a host's ORCA load reports. Times are
+// in Unix nanoseconds, and 0 means never.
 type hostLoad struct {
 	weight        atomic.Uint32
-	firstReportAt atomic.Int64 // the first report of those that count together
+	firstReportAt atomic.Int64 // start of the current series of reports
 	lastReportAt  atomic.Int64
 }
 
-// NoteLoad reads the load report in the head or the trailers of an answer, and tells whether there was one. It does nothing unless
-// the cluster's policy goes by such reports. One that makes no sense is passed over, as in Envoy.
+// RecordLoadReport updates the host's weight from the ORCA load report in the
+// response headers or trailers f, and reports whether f contained one. It does
+// nothing unless the cluster balances by load reports. As in Envoy, an invalid
+// report is ignored.
 func (h *Host) RecordLoadReport(f *header.Fields) bool {
 	cfg := h.cluster.Config().LB.LoadReports
 	if cfg == nil || f == nil {
@@ -40,7 +43,8 @@ func (h *Host) RecordLoadReport(f *header.Fields) bool {
 	return true
 }
 
-// weightBy is requests per second by how busy the host is; 0 if the report does not say enough.
+// weightFromReport returns a host's weight, which is its requests per second
+// divided by its utilization. It returns 0 if the report lacks these values.
 func weightFromReport(r *orcav3.OrcaLoadReport, cfg *compiled.LoadReportConfig) uint32 {
 	rate, utilization := r.GetRpsFractional(), maxLoadMetric(r, cfg.Metrics)
 	if utilization <= 0 {
@@ -50,34 +54,38 @@ func weightFromReport(r *orcav3.OrcaLoadReport, cfg *compiled.LoadReportConfig) 
 		utilization = r.GetCpuUtilization()
 	}
 	utilization += cfg.ErrorPenalty * r.GetEps() / rate
-	if !(rate > 0 && utilization > 0) { // not a number, either
+	if !(rate > 0 && utilization > 0) { // also true for NaN
 		return 0
 	}
 	return uint32(min(max(rate/utilization, 1), math.MaxUint32))
 }
 
-// counts gives the weight, unless the host has reported for too short a time, or not for too long.
+// validWeight returns the host's reported weight. It returns false if the host
+// is still in its blackout period or its last report has expired.
 func (r *hostLoad) validWeight(now int64, cfg *compiled.LoadReportConfig) (weight uint32, ok bool) {
 	since := r.firstReportAt.Load()
 	switch {
 	case since == 0 || now-since < int64(cfg.Blackout):
 		return 0, false
 	case now-r.lastReportAt.Load() > int64(cfg.Expiration):
-		r.firstReportAt.CompareAndSwap(since, 0) // the next one begins anew
+		r.firstReportAt.CompareAndSwap(since, 0) // the next report starts a new blackout
 		return 0, false
 	}
 	return r.weight.Load(), true
 }
 
-// turns holds the weights by which the hosts of a set take turns. A pick that finds them too old makes new ones.
+// loadWeights caches the load-based weights of the hosts in a hostSet. The
+// first pick after nextUpdateAt recomputes them.
 type loadWeights struct {
 	nextUpdateAt atomic.Int64
-	weights      atomic.Pointer[[]uint16] // in the order of the hosts; nil: all are equal
+	weights      atomic.Pointer[[]uint16] // in host order; nil if all are equal
 }
 
-// inTurn goes round the hosts. In each round a host takes its turn or lets it pass, so that it takes one in so many as its weight is
-// of the highest, evenly spread: the host with the highest takes every one, and no pick looks at more than all hosts. (The
-// scheduler of gRPC's weighted_round_robin, gRFC A58.)
+// pickByLoad picks a host with the scheduler of gRPC's weighted_round_robin
+// (gRFC A58). It cycles through the hosts, and each host accepts an evenly
+// spread fraction of its turns that equals its weight divided by the highest
+// weight. The host with the highest weight accepts every turn, so a pick
+// examines each host at most once.
 func (l *hostSet) pickByLoad(counter *atomic.Uint64, cfg *compiled.LoadReportConfig) *Host {
 	now := time.Now().UnixNano()
 	if due := l.loadWeights.nextUpdateAt.Load(); now >= due &&
@@ -91,7 +99,9 @@ func (l *hostSet) pickByLoad(counter *atomic.Uint64, cfg *compiled.LoadReportCon
 		if weights == nil {
 			return l.hosts[i]
 		}
-		// The credit of host i grows by its weight each round; the second term keeps equal hosts from taking the same rounds.
+		// The credit of host i grows by its weight in each round. The second
+		// term keeps hosts with equal weights from being picked in the same
+		// rounds.
 		weight := uint64((*weights)[i])
 		if (weight*round+i*math.MaxUint16/2)%math.MaxUint16 >= math.MaxUint16-weight {
 			return l.hosts[i]
@@ -99,9 +109,11 @@ func (l *hostSet) pickByLoad(counter *atomic.Uint64, cfg *compiled.LoadReportCon
 	}
 }
 
-// weigh makes the weights, of which the highest is MaxUint16. Hosts without one of their own get the median, as in Envoy.
+// computeLoadWeights returns the hosts' weights, scaled so that the highest is
+// math.MaxUint16. As in Envoy, hosts without a valid report get the median. It
+// returns nil if all weights are equal.
 func computeLoadWeights(hosts []*Host, now int64, cfg *compiled.LoadReportConfig) *[]uint16 {
-	all := make([]uint32, len(hosts)) // 0: none of its own
+	all := make([]uint32, len(hosts)) // 0 if the host has no valid report
 	known := make([]uint32, 0, len(hosts))
 	for i, h := range hosts {
 		if w, ok := h.load.validWeight(now, cfg); ok {

@@ -21,7 +21,8 @@ func makeHeaders(pairs ...string) *header.Fields {
 	return f
 }
 
-// The forms of a report, by the weight that comes of it. 0: it is passed over.
+// TestLoadReportFormats verifies the weight that results from each format of
+// load report. A weight of 0 means that the report is ignored.
 func TestLoadReportFormats(t *testing.T) {
 	raw, err := proto.Marshal(&orcav3.OrcaLoadReport{CpuUtilization: 0.5, RpsFractional: 100})
 	if err != nil {
@@ -41,7 +42,8 @@ func TestLoadReportFormats(t *testing.T) {
 		{"endpoint-load-metrics", `JSON {"cpu_utilization": 0.5, "rps_fractional": 100, "new": 1}`, 200},
 		{"endpoint-load-metrics", `JSON {`, 0},
 		{"endpoint-load-metrics", "TEXT cpu_utilization=0.5, rps_fractional=100", 200},
-		{"endpoint-load-metrics", "TEXT cpu_utilization:0.5,rps_fractional:100,eps:25", 100}, // 0.5 + 2 × 25/100
+		// 0.5 + 2 × 25/100.
+		{"endpoint-load-metrics", "TEXT cpu_utilization:0.5,rps_fractional:100,eps:25", 100},
 		{"endpoint-load-metrics", "TEXT cpu_utilization=0.5,application_utilization=0.8,rps_fractional=100", 125},
 		{
 			"endpoint-load-metrics",
@@ -49,7 +51,7 @@ func TestLoadReportFormats(t *testing.T) {
 		},
 		{"endpoint-load-metrics", "TEXT cpu_utilization=0.9,rps_fractional=0.1", 1},
 		{"endpoint-load-metrics", "TEXT cpu_utilization=0.5", 0}, // no rate
-		{"endpoint-load-metrics", "TEXT rps_fractional=100", 0},  // no utilisation
+		{"endpoint-load-metrics", "TEXT rps_fractional=100", 0},  // no utilization
 		{"endpoint-load-metrics", "TEXT cpu_utilization=0.5,rps_fractional=100,cpu_utilization=0.5", 0},
 		{"endpoint-load-metrics", "TEXT cpu_utilization=NaN,rps_fractional=100", 0},
 		{"endpoint-load-metrics", "TEXT cpu_utilization=-1,rps_fractional=100", 0},
@@ -69,8 +71,9 @@ func TestLoadReportFormats(t *testing.T) {
 	}
 }
 
-// Hosts take turns until their reports count; then each gets its share, one without reports an average one; and when the reports end, all are
-// equal again.
+// TestPicksFollowLoadReports verifies that hosts get equal shares during the
+// blackout period, shares by load afterward, and equal shares again when the
+// reports expire. A host without reports gets the median weight.
 func TestPicksFollowLoadReports(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := NewManager(Options{})
@@ -93,7 +96,8 @@ func TestPicksFollowLoadReports(t *testing.T) {
 			}
 		}
 		reports := func() {
-			for i, report := range []string{"0.1", "0.2", "0.4"} { // weights 1000, 500, 250; the fourth says nothing
+			// Weights 1000, 500, 250, and no report.
+			for i, report := range []string{"0.1", "0.2", "0.4"} {
 				c.Hosts()[i].RecordLoadReport(makeHeaders("endpoint-load-metrics",
 					"TEXT rps_fractional=100,cpu_utilization="+report))
 			}
@@ -112,7 +116,8 @@ func TestPicksFollowLoadReports(t *testing.T) {
 	})
 }
 
-// What takes turns is spread evenly: of four equal hosts and one with twice their weight, none waits for longer than it must.
+// TestLoadBasedPicksAreSpreadEvenly verifies that no host waits unnecessarily
+// long between picks when one of five hosts has twice the weight of the others.
 func TestLoadBasedPicksAreSpreadEvenly(t *testing.T) {
 	_, c := newSingleCluster(t, &compiled.Cluster{
 		Endpoints: makeEndpoints(5), LB: compiled.LBConfig{

@@ -10,19 +10,24 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-// Silence says how an endpoint does not answer: its node is dead, and Kubernetes has not noticed yet, or its process hangs. Requests avoid it
-// until it answers, as long as the configuration allows that and somebody else can serve them.
+// Liveness describes whether an endpoint responds. An endpoint can be down
+// because its node has died and Kubernetes has not noticed yet, or because its
+// process hangs. Requests avoid such an endpoint until it recovers, provided
+// that the configuration allows this and another endpoint can serve them.
 //
-// Nobody is judged by one slow request. rounds.go has what counts as evidence, and probe.go how such an endpoint is asked whether it is back.
+// A single slow request never marks an endpoint as down. liveness_check.go
+// defines the evidence that is required, and probe.go how recovery is detected.
 type Liveness int32
 
-// The kinds of silence.
+// The liveness states of an endpoint.
 const (
-	// Answering: it is not silent, as far as is known.
+	// Responsive means that the endpoint is not known to be down.
 	Responsive Liveness = iota
-	// Unreachable: it takes no connections, or nothing comes on those that there are.
+	// Unreachable means that the endpoint does not accept connections, or that
+	// its existing connections are stalled.
 	Unreachable
-	// Mute: it takes connections and requests, and answers none.
+	// Unresponsive means that the endpoint accepts connections and requests,
+	// but sends no responses.
 	Unresponsive
 )
 
@@ -36,43 +41,53 @@ func (s Liveness) String() string {
 	return "responds"
 }
 
-// ErrSilent says that the endpoint was found silent while a connection to it was being made, and that there are others. Nothing has been sent: pick
-// again. It is no failure of the endpoint's to report, and no retry.
+// ErrHostUnreachable means that a connection attempt was abandoned because the
+// endpoint is unreachable and other endpoints are available. Nothing was sent,
+// and the caller should pick another host. The caller must not report it to
+// outlier detection or count it as a retry.
 var ErrHostUnreachable = errors.New("endpoint is unresponsive and other endpoints are available")
 
-// MaxMoves is how many times a request should pick again after [ErrSilent]. With half of the endpoints silent, one in a thousand meets so many.
+// MaxRepicks is the number of times that a request should pick another host
+// after [ErrHostUnreachable]. If half of the endpoints are unreachable, one
+// request in a thousand reaches this limit.
 const MaxRepicks = 10
 
-// silence is what a host's silence is made of.
+// livenessState holds the liveness check's state for one host.
 type livenessState struct {
 	state   atomic.Int32
-	avoided atomic.Bool // no requests go there; Cluster.mu guards its changes
+	avoided atomic.Bool // changed while holding Cluster.mu
 
 	dials            dialTracker
-	connectSucceeded atomic.Bool     // a connection has been made since the last round
-	observation      hostObservation // by the rounds
-	probe            hostProbe       // of the rounds, save for its atomic parts
+	connectSucceeded atomic.Bool     // a dial succeeded since the last tick
+	observation      hostObservation // used only by the liveness check
+	// probe is used only by the liveness check, except for its atomic fields.
+	probe hostProbe
 }
 
-// Silence tells whether the host answers.
+// Liveness returns the host's current liveness state.
 func (h *Host) Liveness() Liveness { return Liveness(h.liveness.state.Load()) }
 
-// Avoided tells whether the host gets no requests because it is silent.
+// Avoided reports whether the load balancer skips the host because it is
+// unreachable or unresponsive.
 func (h *Host) Avoided() bool { return h.liveness.avoided.Load() }
 
-// Heard notes that an answer, or a reset, has come from the host.
+// MarkAlive records that the host sent a response or a reset, which shows the
+// liveness check that it is alive.
 func (h *Host) MarkAlive() { h.requestsAtLastResponse.Store(h.Stats.RequestsTotal.Load()) }
 
-// moved tells whether a connection to the host is not worth waiting for.
+// shouldSkipDial reports whether the host is unreachable and avoided, so that a
+// request should pick another host instead of waiting for a connection.
 func (h *Host) shouldSkipDial() bool { return h.Avoided() && h.Liveness() == Unreachable }
 
-// change is what a round has found out about a host.
+// A livenessChange is a new liveness state that a tick has determined for a
+// host.
 type livenessChange struct {
 	*Host
 	newState Liveness
 }
 
-// settle makes changes, all at once: a zone that fails may take a thousand hosts with it.
+// applyLivenessChanges applies all changes with a single rebuild of the
+// priority levels, because a zone failure can affect a thousand hosts.
 func (c *Cluster) applyLivenessChanges(changes []livenessChange) {
 	if len(changes) == 0 {
 		return
@@ -83,7 +98,7 @@ func (c *Cluster) applyLivenessChanges(changes []livenessChange) {
 		was := h.Liveness()
 		h.liveness.state.Store(int32(h.newState))
 		if h.newState == Responsive {
-			h.MarkAlive() // what was sent before is no evidence any more
+			h.MarkAlive() // earlier requests are no longer evidence
 			recovered = true
 		} else {
 			h.liveness.probe.start(h.Host, was)
@@ -94,7 +109,9 @@ func (c *Cluster) applyLivenessChanges(changes []livenessChange) {
 	c.mu.Unlock()
 	for _, h := range changes {
 		if h.newState == Unreachable {
-			h.closeIdleConns() // what is sent on connections to a dead node gets no answer even when there is a new one in its place
+			// Connections to a dead node stay broken even after a new node has
+			// replaced it.
+			h.closeIdleConns()
 		}
 		c.manager.livenessLog.logChange(h.Host, h.newState)
 	}
@@ -108,8 +125,11 @@ func (c *Cluster) applyLivenessChanges(changes []livenessChange) {
 	}
 }
 
-// avoid decides which of the silent hosts get no requests. All of them, but the configuration has the last word: of max_ejection_percent, if it is
-// set, they take what ejected ones leave. When nobody else is left they are used like any others, because a guess refuses no one.
+// markAvoidedHosts decides which of the hosts that are down receive no
+// requests. By default, all of them are avoided. If max_ejection_percent is set
+// explicitly, ejected and avoided hosts together must stay within it. If no
+// responsive host remains, none is avoided, because a heuristic must not cause
+// requests to be rejected.
 func markAvoidedHosts(hosts []*Host, ejected int, o *compiled.OutlierDetection) {
 	allowed, hasResponsiveHost := len(hosts), false
 	if o != nil && o.LimitsUnresponsive {
@@ -129,22 +149,26 @@ func markAvoidedHosts(hosts []*Host, ejected int, o *compiled.OutlierDetection) 
 	}
 }
 
-// connecting is the connections to a host that are being made. Its lock is a leaf.
+// A dialTracker tracks the connection attempts to a host that are in progress.
+// No other lock is acquired while its lock is held.
 type dialTracker struct {
 	mu       sync.Mutex
 	attempts []*dialAttempt
-	timedOut bool // one has come to nothing since the last round, because nobody answered
+	timedOut bool // a dial got no response since last tick
 }
 
-// connect is one of them.
+// A dialAttempt is one connection attempt in a dialTracker.
 type dialAttempt struct {
-	cancel      func()
-	ticks       int // that it has seen
-	redialed    bool
-	cancelCause error // why we have given it up: ErrSilent or errStuck; nil: we have not
+	cancel   func()
+	ticks    int // liveness ticks since it started
+	redialed bool
+	// cancelCause is ErrHostUnreachable or errTunnelStalled if the liveness
+	// check canceled the attempt, and nil otherwise.
+	cancelCause error
 }
 
-// errStuck: it was to be a tunnel on a connection on which nothing comes any more; another one may do.
+// errTunnelStalled means that a tunnel was being opened on a stalled
+// connection. Another connection may work.
 var errTunnelStalled = errors.New("tunnel connection is stalled")
 
 func (l *dialTracker) begin(cancel func(), redialed bool) *dialAttempt {
@@ -155,7 +179,8 @@ func (l *dialTracker) begin(cancel func(), redialed bool) *dialAttempt {
 	return c
 }
 
-// end takes it out. lost: nobody has answered.
+// end removes the attempt c and returns the cause of its cancellation, if any.
+// timedOut indicates that the attempt failed without a response.
 func (l *dialTracker) end(c *dialAttempt, timedOut bool) (canceled error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -164,7 +189,9 @@ func (l *dialTracker) end(c *dialAttempt, timedOut bool) (canceled error) {
 	return c.cancelCause
 }
 
-// round tells whether somebody has waited for a connection for as many rounds as patience, or in vain.
+// tick ages the pending attempts by one liveness tick. It reports whether any
+// attempt has been pending for more than graceTicks, or has failed without a
+// response since the last tick.
 func (l *dialTracker) tick(graceTicks int) (unreachable bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -176,7 +203,9 @@ func (l *dialTracker) tick(graceTicks int) (unreachable bool) {
 	return unreachable
 }
 
-// giveUp ends the attempts of those who wait. Each of them is made anew once at most.
+// cancelAll cancels the pending attempts with the given cause. An attempt that
+// is already a redial is not canceled with errTunnelStalled, so each caller
+// redials at most once.
 func (l *dialTracker) cancelAll(cause error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -188,13 +217,15 @@ func (l *dialTracker) cancelAll(cause error) {
 	}
 }
 
-// remarks are the log's lines about silent hosts: the first of each minute, and how many more there were.
+// A livenessLog logs changes in the liveness of hosts. It writes at most
+// maxLivenessLogLines per minute, and then reports how many lines it
+// suppressed.
 type livenessLog struct {
 	manager *Manager
 
 	mu          sync.Mutex
 	windowStart time.Time
-	lineCount   int // those that were left out, too
+	lineCount   int // includes suppressed lines
 }
 
 const maxLivenessLogLines = 20

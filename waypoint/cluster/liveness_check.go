@@ -8,42 +8,54 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-// While requests are under way, rounds go over the hosts that may serve them, four times a second, and compare counters that are kept anyway. A
-// request does no more for it than to note that it was answered (Host.Heard). Time is counted in rounds, so that a process that was stopped for a while, or had no
-// processor, does not take its own silence for that of others.
+// The liveness check detects hosts that are down. While a cluster has requests
+// in flight, it examines the cluster's hosts on every tick, four times a
+// second, using counters that are maintained anyway. The only extra work per
+// request is a call to Host.MarkAlive. Time is measured in ticks, so that a
+// process that was paused or starved of CPU does not mistake its own delay for
+// a failure of the hosts.
 //
-// What counts as silence:
-//
-//   - Somebody waits for a connection for more than a second (SYN, TLS, CONNECT), or has waited for it in vain.
-//   - Requests wait for answers, and the HTTP/2 connection that their tunnels are on does not answer a PING for a second, nor anything else comes
-//     on it.
-//   - Of the requests since the host was last heard none has been answered, and that is no chance: if each of them were as likely to wait as
-//     requests to the other hosts are, it would happen once in a million. So a long poll takes nobody out, nor does a report that takes a
-//     minute; five requests without an answer do, when others answer a hundred meanwhile. This holds where requests are spread at random. Where a
-//     hash decides who serves them, those of one client may well be the slow ones.
+// A host is considered down in any of these cases:
+//   - A connection attempt (SYN, TLS or CONNECT) has been pending for more than
+//     a second, or has failed without a response.
+//   - Requests are waiting for responses, and the HTTP/2 connection that
+//     carries their tunnels has received nothing for a second after a PING.
+//   - No request sent since the host's last response has received a response,
+//     and this is too unlikely to be a coincidence. If each of these requests
+//     were as likely to be pending as a request to the other hosts, the
+//     probability would be below one in a million. A long poll or a slow report
+//     therefore does not mark a host as down, but five ignored requests do if
+//     the other hosts respond to a hundred in the meantime. This rule assumes
+//     that requests are distributed at random. It is not used with hashing
+//     policies, where one client's requests may all be slow.
 const (
 	livenessTick   = 250 * time.Millisecond
 	ticksPerSecond = int(time.Second / livenessTick)
 	ticksPerMinute = 60 * ticksPerSecond
 
-	// chance is that of a host that answers to be taken for a silent one, in each round, as its natural logarithm.
+	// logFalsePositiveRate is the natural logarithm of the accepted
+	// probability, per tick, that a healthy host is marked as unresponsive.
 	logFalsePositiveRate = -14
-	// longestEnough is how long a host may say nothing at most before it is taken for mute, when it has been wrongly before.
+	// maxResponseGraceTicks caps the extra time that a host gets before it is
+	// marked as unresponsive again after it turned out to be merely slow.
 	maxResponseGraceTicks = 5 * ticksPerSecond
-	// fewest is how many requests have to be without an answer in any case.
+	// minIgnoredRequests is the minimum number of requests without a response
+	// before a host can be marked as unresponsive.
 	minIgnoredRequests = 3
 )
 
-// rounds are those of all clusters that have something to do.
+// A livenessChecker holds the clusters that the liveness check visits on each
+// tick.
 type livenessChecker struct {
 	mu       sync.Mutex
 	clusters []*Cluster
-	running  bool // a round is due, or under way
+	running  bool // a tick is scheduled or running
 }
 
-// watch makes the rounds come by the cluster, as long as it is busy.
+// watchLiveness registers c with the liveness check, which then visits it until
+// it is idle and all its hosts are responsive.
 func (c *Cluster) watchLiveness() {
-	if c.livenessWatched.Load() { // as for nearly all requests
+	if c.livenessWatched.Load() { // fast path for nearly all requests
 		return
 	}
 	r := &c.manager.checker
@@ -60,7 +72,7 @@ func (c *Cluster) watchLiveness() {
 }
 
 func (m *Manager) checkLiveness() {
-	if m.ctx.Err() != nil { // closed: no other round follows
+	if m.ctx.Err() != nil { // closed; do not schedule another tick
 		return
 	}
 	r := &m.checker
@@ -77,7 +89,9 @@ func (m *Manager) checkLiveness() {
 			continue
 		}
 		c.livenessWatched.Store(false)
-		if c.isBusy() { // since it was looked at; who began later has seen that nobody watches
+		// A request may have started since the check above. Any later request
+		// sees that livenessWatched is false.
+		if c.isBusy() {
 			c.watchLiveness()
 		}
 	}
@@ -90,41 +104,49 @@ func (m *Manager) checkLiveness() {
 	}
 }
 
-// busy tells whether somebody waits for a host of the cluster.
+// isBusy reports whether the cluster has requests or connection attempts in
+// flight.
 func (c *Cluster) isBusy() bool { return c.Stats.RequestsActive.Load() > 0 || c.activeDials.Load() > 0 }
 
-// flow is how many requests have begun, and how many have been answered.
+// requestCounts holds the number of requests that were started and the number
+// that received a response.
 type requestCounts struct{ started, responded uint64 }
 
 func (f requestCounts) sub(g requestCounts) requestCounts {
 	return requestCounts{f.started - g.started, f.responded - g.responded}
 }
 
-// observed is what the rounds so far have seen of a host: the next one compares the host's counters with it.
+// A hostObservation holds the data that earlier liveness ticks collected about
+// a host. Each tick compares the host's counters with it.
 type hostObservation struct {
-	requestCounts                                     // at the last round
-	active                 int64                      // requests in flight at the last round
-	startedHistory         [ticksPerSecond + 1]uint64 // how many requests had begun at each of the last rounds, the latest first
-	initialized            bool                       // there was a round before
-	requestsAtLastResponse uint64                     // Host.heard at the last round
-	justResponded          bool                       // the host has answered since the round before that
-	ticksSinceResponse     int                        // rounds since it answered last
-	graceTicks             int                        // how many such rounds it takes until the host counts as mute; 0: as many as a second has
-	baseline               struct {                   // the counters one round before the host answered last
+	requestCounts                                     // at the last tick
+	active                 int64                      // requests in flight at the last tick
+	startedHistory         [ticksPerSecond + 1]uint64 // started count per tick, latest first
+	initialized            bool                       // at least one tick has run
+	requestsAtLastResponse uint64                     // the Host's value at the last tick
+	justResponded          bool                       // responded between the last two ticks
+	ticksSinceResponse     int
+	// graceTicks is the minimum ticksSinceResponse before the host can be
+	// marked as unresponsive. Zero means the default of one second.
+	graceTicks int
+	baseline   struct { // counters one tick before the last response
 		own, all        requestCounts
 		activeElsewhere int64 // requests in flight at other hosts
 	}
-	tunnelsStalled bool // the connections that its tunnels use do not answer PINGs
-	quietTicks     int  // rounds in which requests waited and none was answered
-	nextPingTick   int  // when quiet has grown to this, a PING is sent, or its answer is looked for
-	pingSent       bool // the PING has been sent
+	tunnelsStalled bool // its tunnel connections ignore PINGs
+	quietTicks     int  // ticks with requests but no response
+	// nextPingTick is the value of quietTicks after which a PING is sent or its
+	// result is checked.
+	nextPingTick int
+	pingSent     bool // the PING's result is not checked yet
 }
 
-// round looks at all hosts, and tells whether to come again.
+// checkLiveness runs one liveness tick for the cluster's hosts, and reports
+// whether the cluster needs further ticks.
 func (c *Cluster) checkLiveness() (keepWatching bool) {
 	v := c.snapshot.Load()
 	keepWatching = c.isBusy()
-	if v.originalDstHosts != nil || v.dnsCache != nil { // clients choose, and can be sent to nobody else
+	if v.originalDstHosts != nil || v.dnsCache != nil { // clients choose the host; no alternative
 		return keepWatching
 	}
 	was, active := c.livenessTotals, int64(0)
@@ -132,7 +154,7 @@ func (c *Cluster) checkLiveness() (keepWatching bool) {
 		e := &h.liveness.observation
 		atLastResponse := h.requestsAtLastResponse.Load()
 		now := requestCounts{responded: h.Stats.RequestsSuccess.Load() + h.Stats.RequestsError.Load()}
-		now.started = h.Stats.RequestsTotal.Load() // after the answers, so that there are no more of these
+		now.started = h.Stats.RequestsTotal.Load() // load last, so that started >= responded
 		e.ticksSinceResponse++
 		if e.justResponded = atLastResponse != e.requestsAtLastResponse || !e.initialized; e.justResponded {
 			e.initialized, e.requestsAtLastResponse, e.ticksSinceResponse, e.baseline.own, e.baseline.all, e.baseline.activeElsewhere = true, atLastResponse, 0, e.requestCounts, was.requestCounts, was.active-e.active
@@ -168,7 +190,8 @@ func (c *Cluster) checkLiveness() (keepWatching bool) {
 	return keepWatching
 }
 
-// forget takes back some of the patience that slow answers and connections have taught, once a minute.
+// decayGrace halves the grace periods that slow responses and slow dials have
+// earned. It is called once a minute.
 func (c *Cluster) decayGrace(v *clusterSnapshot) {
 	if n := c.dialGraceTicks.Load(); n > 0 {
 		c.dialGraceTicks.Store(n / 2)
@@ -178,7 +201,8 @@ func (c *Cluster) decayGrace(v *clusterSnapshot) {
 	}
 }
 
-// judge says what a host is now.
+// evaluateLiveness returns the state that h should have after the current tick.
+// It also advances the host's PING and probe schedules.
 func (c *Cluster) evaluateLiveness(h *Host, v *clusterSnapshot) Liveness {
 	s := &h.liveness
 	dialGrace := max(int(c.dialGraceTicks.Load()), ticksPerSecond)
@@ -188,7 +212,9 @@ func (c *Cluster) evaluateLiveness(h *Host, v *clusterSnapshot) Liveness {
 	switch was := h.Liveness(); {
 	case was == Unreachable && connected:
 		return s.probe.stateAfterConnect
-	case was == Unreachable && s.observation.justResponded && s.probe.blockedByLimit.Load(): // there is no room for a connection that would tell
+	case was == Unreachable && s.observation.justResponded && s.probe.blockedByLimit.Load():
+		// max_connections prevents a probe, so accept a response as proof of
+		// recovery.
 		return Responsive
 	case was == Unreachable:
 		s.probe.tick(h)
@@ -196,7 +222,8 @@ func (c *Cluster) evaluateLiveness(h *Host, v *clusterSnapshot) Liveness {
 	case unreachable:
 		return Unreachable
 	case was == Unresponsive && s.observation.justResponded:
-		s.observation.graceTicks = min(max(2*s.observation.graceTicks, 2*ticksPerSecond), maxResponseGraceTicks) // it may be one that is always so slow
+		// The host may always be this slow.
+		s.observation.graceTicks = min(max(2*s.observation.graceTicks, 2*ticksPerSecond), maxResponseGraceTicks)
 		return Responsive
 	case was == Unresponsive:
 		s.probe.tick(h)
@@ -208,10 +235,11 @@ func (c *Cluster) evaluateLiveness(h *Host, v *clusterSnapshot) Liveness {
 	return Responsive
 }
 
-// mute tells whether it is no chance that none of the requests since the host was last heard has been answered.
+// isUnresponsive reports whether h has not responded to any request since its
+// last response, and this is too unlikely to be a coincidence.
 func (c *Cluster) isUnresponsive(h *Host) bool {
 	e := &h.liveness.observation
-	old := e.startedHistory[ticksPerSecond] // who came later has not waited for a second
+	old := e.startedHistory[ticksPerSecond] // only requests at least a second old
 	if old < e.requestsAtLastResponse+minIgnoredRequests || e.ticksSinceResponse < e.graceTicks {
 		return false
 	}
@@ -221,11 +249,15 @@ func (c *Cluster) isUnresponsive(h *Host) bool {
 	return float64(old-e.requestsAtLastResponse)*math.Log((waiting+1)/(others+1)) < logFalsePositiveRate
 }
 
-// ask sends a PING on the connections that the host's tunnels are on when a request waits, and tells whether none of them answers. The pauses grow to
-// a minute: sessions and streams may well say nothing for hours.
+// checkTunnels sends PINGs on the connections that carry the tunnels of h while
+// requests are waiting for a response. It reports whether all of these
+// connections are stalled. The interval between PINGs grows to a minute,
+// because sessions and streams may legitimately be idle for hours.
 func (c *Cluster) checkTunnels(h *Host) (stalled bool) {
 	e := &h.liveness.observation
-	if e.startedHistory[1] <= e.requestsAtLastResponse { // who has left meanwhile has waited, too: a rate limit service may have 20 ms
+	// Requests that have already timed out also count as waiting, because a
+	// rate limit service may allow only 20 ms.
+	if e.startedHistory[1] <= e.requestsAtLastResponse {
 		e.quietTicks, e.nextPingTick, e.pingSent = 0, 0, false
 		return false
 	}

@@ -17,23 +17,25 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// The specification of what happens when endpoints fall silent: four endpoints, some of which take no connections or answer nothing, and clients
-// that send requests all the time. Time is simulated.
+// The tests in this file specify the behavior when endpoints go down. They use
+// four endpoints, some of which accept no connections or send no responses, and
+// clients that send requests continuously. They run on a fake clock.
 
-// mode is how an endpoint behaves.
+// A podMode is the behavior of a fake endpoint.
 type podMode int32
 
 const (
 	podHealthy podMode = iota
-	podDead            // nobody answers a SYN
-	podFrozen          // the kernel takes connections, and the process does not run
+	podDead            // SYNs get no response
+	podFrozen          // accepts connections but never responds
 )
 
-// pods are endpoints that can be dialled.
+// fakePods is a dialer for in-memory endpoints whose behavior the test
+// controls.
 type fakePods struct {
 	modes         map[string]*atomic.Int32
 	dialCounts    map[string]*atomic.Int32
-	responseDelay func(path string) time.Duration // for an answer; nil: a millisecond
+	responseDelay func(path string) time.Duration // nil means one millisecond
 }
 
 func (p *fakePods) setMode(h *Host, m podMode) { p.modes[h.Key].Store(int32(m)) }
@@ -41,7 +43,7 @@ func (p *fakePods) setMode(h *Host, m podMode) { p.modes[h.Key].Store(int32(m)) 
 func (p *fakePods) DialContext(ctx context.Context, _, address string) (net.Conn, error) {
 	p.dialCounts[address].Add(1)
 	for p.modes[address].Load() == int32(podDead) {
-		select { // a SYN is sent again now and then
+		select { // simulate SYN retransmission
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		case <-time.After(time.Second):
@@ -73,7 +75,7 @@ func (p *fakePods) serve(address string, c net.Conn) {
 	}
 }
 
-// mesh runs f with a clock of its own, and a cluster of four pods that are well.
+// withFakePods calls f with a cluster of four healthy pods, on a fake clock.
 func withFakePods(t *testing.T, cfg *compiled.Cluster, f func(p *fakePods, c *Cluster)) {
 	t.Helper()
 	synctest.Test(t, func(*testing.T) {
@@ -96,7 +98,8 @@ func withFakePods(t *testing.T, cfg *compiled.Cluster, f func(p *fakePods, c *Cl
 	})
 }
 
-// request sends one, as the exchange does, to whom the cluster picks. Its client waits for 20 seconds.
+// sendPickedRequest picks a host and sends it a request, as package exchange
+// does. The request times out after 20 seconds.
 func sendPickedRequest(c *Cluster, path string) (*Host, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
@@ -119,7 +122,7 @@ func sendPickedRequest(c *Cluster, path string) (*Host, error) {
 		}
 		stop := context.AfterFunc(ctx, func() { l.Stream.Reset(message.Cancel) })
 		head := &message.Head{Method: "GET", Scheme: "http", Authority: "a", Path: path}
-		_ = l.Stream.WriteHead(head, true) // an error shows in the next line
+		_ = l.Stream.WriteHead(head, true) // ReadHead reports any error
 		_ = l.Stream.Flush()
 		if _, err = l.Stream.ReadHead(head); err == nil {
 			h.Stats.RequestsSuccess.Add(1)
@@ -132,7 +135,9 @@ func sendPickedRequest(c *Cluster, path string) (*Host, error) {
 	}
 }
 
-// load sends a request every so often, and returns how many went to whom, and how many of them took more than half a second or failed.
+// generateLoad sends requests at a fixed interval for the given duration. It
+// returns the number of requests per host, and the number that failed or took
+// more than half a second.
 func generateLoad(c *Cluster, duration, every time.Duration, path string) (served map[*Host]int, slow int) {
 	served = map[*Host]int{}
 	var mu sync.Mutex
@@ -153,8 +158,10 @@ func generateLoad(c *Cluster, duration, every time.Duration, path string) (serve
 	return served, slow
 }
 
-// After two seconds requests avoid a silent endpoint, however many there are of them: less than one in 200 is slow. It hears from us now and then, and is
-// back within ten seconds when it answers.
+// TestDownEndpointsAreAvoided verifies that requests avoid endpoints within two
+// seconds after they go down, so that fewer than one request in 200 is slow.
+// Such an endpoint is probed only occasionally, and is used again within ten
+// seconds after it recovers.
 func TestDownEndpointsAreAvoided(t *testing.T) {
 	for name, modes := range map[string][]podMode{
 		"a dead node": {podDead}, "two dead nodes": {podDead, podDead}, "a process that hangs": {podFrozen},
@@ -201,7 +208,9 @@ func TestDownEndpointsAreAvoided(t *testing.T) {
 	}
 }
 
-// A request that waits for a connection to an endpoint that turns out to be silent goes to another one.
+// TestPendingDialMovesToAnotherHost verifies that a request that is waiting for
+// a connection picks another host when its endpoint turns out to be
+// unreachable.
 func TestPendingDialMovesToAnotherHost(t *testing.T) {
 	withFakePods(t, &compiled.Cluster{}, func(p *fakePods, c *Cluster) {
 		for _, h := range c.Hosts()[:3] {
@@ -219,7 +228,8 @@ func TestPendingDialMovesToAnotherHost(t *testing.T) {
 	})
 }
 
-// Requests that take long are no silence, be they few or all.
+// TestSlowResponsesDoNotMarkHostDown verifies that long-running requests do not
+// mark a host as down, whether there are few or many of them.
 func TestSlowResponsesDoNotMarkHostDown(t *testing.T) {
 	for name, every := range map[string]time.Duration{"many": 20 * time.Millisecond, "few": 3 * time.Second} {
 		t.Run(name, func(t *testing.T) {
@@ -253,7 +263,8 @@ func TestSlowResponsesDoNotMarkHostDown(t *testing.T) {
 	}
 }
 
-// When all are silent nobody is refused, and all get requests.
+// TestNoHostIsAvoidedWhenAllAreDown verifies that no request is rejected and
+// all hosts get requests when all of them are down.
 func TestNoHostIsAvoidedWhenAllAreDown(t *testing.T) {
 	withFakePods(t, &compiled.Cluster{LB: compiled.LBConfig{Policy: compiled.Random}}, func(p *fakePods, c *Cluster) {
 		for _, h := range c.Hosts() {
@@ -274,7 +285,8 @@ func TestNoHostIsAvoidedWhenAllAreDown(t *testing.T) {
 	})
 }
 
-// After an outage that concerned all of them, the first one that is back does not serve alone for long.
+// TestHostsRecoverTogetherAfterOutage verifies that the first host to recover
+// from a total outage does not carry all the traffic for long.
 func TestHostsRecoverTogetherAfterOutage(t *testing.T) {
 	withFakePods(t, &compiled.Cluster{}, func(p *fakePods, c *Cluster) {
 		for _, h := range c.Hosts() {
@@ -295,7 +307,9 @@ func TestHostsRecoverTogetherAfterOutage(t *testing.T) {
 	})
 }
 
-// The configuration has the last word: as many are avoided as max_ejection_percent allows, if it is set, and none when a priority panics.
+// TestConfigLimitsAvoidedHosts verifies that an explicit max_ejection_percent
+// limits the number of avoided hosts, and that no host is avoided in panic
+// mode.
 func TestConfigLimitsAvoidedHosts(t *testing.T) {
 	bound, free := testOutlierConfig(), testOutlierConfig()
 	bound.MaxEjectionPercent, bound.LimitsUnresponsive = 25, true

@@ -18,40 +18,47 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/sockbuf"
 )
 
-// Options are what a Manager needs from the rest of the process.
+// Options holds the dependencies and settings of a [Manager].
 type Options struct {
-	// WarmTimeout is how long after an EDS cluster is added its requests wait for
-	// the first endpoints. If it is zero, they fail immediately.
+	// WarmTimeout is how long after an EDS cluster is added its requests wait
+	// for the first endpoints. If it is zero, they fail immediately.
 	WarmTimeout time.Duration
-	// SocketBuffers limits the kernel buffers of connections that do not use HBONE.
-	// If it is nil, they are not limited.
+	// SocketBuffers limits the kernel buffers of connections that do not use
+	// HBONE. If it is nil, they are not limited.
 	SocketBuffers *sockbuf.Budget
-	// ClientTLS makes the tls.Config for an upstream context and the names of one connection. It is asked once per connection;
-	// certificates and roots are those in force at that moment.
+	// ClientTLS returns the tls.Config for an upstream TLS context and the
+	// server names of one connection. It is called for each connection, so that
+	// the current certificates and roots are used.
 	ClientTLS func(*compiled.ClientTLS, identity.ConnectionOptions) (*tls.Config, error)
-	// Dialer dials TCP; nil: a net.Dialer with keep-alive.
+	// Dialer opens TCP connections. If it is nil, a net.Dialer with keep-alive
+	// is used.
 	Dialer interface {
 		DialContext(ctx context.Context, network, address string) (net.Conn, error)
 	}
-	// Resolver looks names up for DNS clusters; nil: as net.DefaultResolver does.
+	// Resolver resolves the names of DNS clusters. If it is nil, names are
+	// resolved as by net.DefaultResolver.
 	Resolver Resolver
-	// Reach bounds where names lead that clients choose.
+	// DialPolicy restricts the addresses that DNS names chosen by clients may
+	// connect to.
 	DialPolicy DialPolicy
 	Logger     *slog.Logger
-	H2         h2.Options // of all HTTP/2 connections; what a hop or a cluster says of its connections comes before it
+	// H2 holds the base options of all HTTP/2 connections. The settings of a
+	// hop or cluster take precedence.
+	H2 h2.Options
 }
 
-// Manager holds the runtime state of all clusters. All methods may be called from any goroutine.
+// A Manager holds the runtime state of all clusters. Its methods may be called
+// from any goroutine.
 type Manager struct {
 	opts       Options
-	tunnelPool *Pool // HTTP/2 connections that carry CONNECT tunnels, by hops
+	tunnelPool *Pool // HBONE connections, keyed by hopsKey
 
 	mu                sync.Mutex
-	lastLinkID        atomic.Uint64                // connections to endpoints so far
-	configured        map[string]*compiled.Cluster // of the Program that was adopted last
+	lastLinkID        atomic.Uint64                // counts connections to endpoints
+	configured        map[string]*compiled.Cluster // clusters of the last Update
 	clusters          atomic.Pointer[map[string]*Cluster]
-	shortIdleClusters map[*Cluster]bool // those whose idle connections are looked at each second
-	ctx               context.Context   // of what nobody waits for; ends with the manager
+	shortIdleClusters map[*Cluster]bool // swept every fastSweepInterval
+	ctx               context.Context   // for background work; canceled by Close
 	cancel            context.CancelFunc
 
 	direct      directClusters
@@ -59,10 +66,12 @@ type Manager struct {
 	livenessLog livenessLog
 }
 
-// NewManager makes a Manager without clusters. Close it to end its connections and goroutines.
+// NewManager returns a Manager with no clusters. Call Close to release its
+// connections and goroutines.
 func NewManager(o Options) *Manager {
 	if o.Dialer == nil {
-		// 15 s is Go's and Linux-friendly; a dead pod's tunnels are found out earlier, by HTTP/2 pings.
+		// 15 s is Go's default and suits Linux. HTTP/2 PINGs detect the tunnels
+		// of a dead pod sooner.
 		o.Dialer = &net.Dialer{KeepAlive: 15 * time.Second}
 	}
 	if o.Resolver == nil {
@@ -80,32 +89,35 @@ func NewManager(o Options) *Manager {
 	return m
 }
 
-// Get returns the state of a cluster; nil: the current configuration has none of that name.
+// Get returns the cluster with the given name, or nil if there is none.
 func (m *Manager) Get(name string) *Cluster { return (*m.clusters.Load())[name] }
 
-// All returns the current clusters by name; the map must not be changed.
+// All returns the current clusters by name. The caller must not modify the map.
 func (m *Manager) All() map[string]*Cluster { return *m.clusters.Load() }
 
-// TunnelConns is the number of open HBONE connections to endpoints.
+// TunnelConns returns the number of pooled HBONE connections to endpoints.
 func (m *Manager) TunnelConns() int { return m.tunnelPool.NumConns() }
 
-// Update adopts a Program's clusters: known ones get the new configuration and keep their state. Clusters that the Program does
-// not have stay until Prune, because requests that began with the Program before may still be on their way to them.
+// Update applies the clusters of p. Existing clusters get their new
+// configuration and keep their state. Clusters that are missing from p stay
+// until [Manager.Prune], because requests that started with the previous
+// configuration may still need them.
 func (m *Manager) Update(p *compiled.Config) { m.UpdateOnly(p, maps.Keys(p.Clusters)) }
 
-// UpdateOnly is [Manager.Update] for a caller who knows that no other cluster differs from the last Program that was adopted. It
-// costs what it is given.
+// UpdateOnly is like [Manager.Update], but applies only the named clusters. The
+// caller must know that no other cluster has changed since the last update. The
+// cost is proportional to the number of names.
 func (m *Manager) UpdateOnly(p *compiled.Config, names iter.Seq[string]) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	clusters := p.Clusters
 	m.configured = clusters
 	known := *m.clusters.Load()
-	shared := true // with readers
+	shared := true // known is still visible to readers
 	for name := range names {
 		cfg := clusters[name]
 		if cfg == nil {
-			continue // gone: Prune's business
+			continue // removed; Prune handles it
 		}
 		c := known[name]
 		if c == nil {
@@ -136,13 +148,14 @@ func (m *Manager) newCluster(name string) *Cluster {
 	return c
 }
 
-// Prune drops the clusters that the Program adopted last does not have, with their idle connections; requests in flight finish. Call
-// it some time after that Program has replaced the one before it.
+// Prune removes the clusters that were missing from the last update and closes
+// their idle connections. In-flight requests finish. Call it some time after
+// the new configuration has replaced the previous one.
 func (m *Manager) Prune() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	old := *m.clusters.Load()
-	if len(old) == len(m.configured) { // all of these are among those
+	if len(old) == len(m.configured) { // old is a superset, so they are equal
 		return
 	}
 	next := make(map[string]*Cluster, len(m.configured))
@@ -160,7 +173,8 @@ func (m *Manager) Prune() {
 	}
 }
 
-// Close ends all connections.
+// Close closes all clusters and their connections, and stops the background
+// goroutines.
 func (m *Manager) Close() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -172,8 +186,10 @@ func (m *Manager) Close() {
 	m.tunnelPool.close()
 }
 
-// Idle connections are looked at every sweepInterval, and those of clusters whose idle timeout is no more than shortIdle every second. They
-// are closed up to two intervals too early rather than late: who sets a short timeout does so because the endpoints close their side soon.
+// Idle connections are checked every sweepInterval, or every fastSweepInterval
+// in clusters whose idle timeout is at most shortIdleTimeout. They may be
+// closed up to two intervals early, but not late, because a short timeout
+// usually means that the endpoints close idle connections soon.
 const (
 	sweepInterval     = 10 * time.Second
 	fastSweepInterval = time.Second

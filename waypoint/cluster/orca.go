@@ -15,14 +15,16 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
-// The headers, or trailers, in which an endpoint reports its load (ORCA). The first is what gRPC servers send.
+// The headers or trailers in which an endpoint reports its load (ORCA). gRPC
+// servers send the binary one.
 const (
 	orcaBinaryHeader = "endpoint-load-metrics-bin"
-	orcaHeader       = "endpoint-load-metrics" // begins with the form: TEXT, JSON or BIN
+	orcaHeader       = "endpoint-load-metrics" // the value starts with TEXT, JSON or BIN
 )
 
-// readLoad finds the load report in the head or the trailers of an answer; nil if there is none. As in Envoy, a report that is
-// wrong anywhere is wrong as a whole.
+// parseLoadReport parses the ORCA load report in the response headers or
+// trailers f. It returns nil if there is none. As in Envoy, any error makes the
+// whole report invalid.
 func parseLoadReport(f *header.Fields) (*orcav3.OrcaLoadReport, error) {
 	r := &orcav3.OrcaLoadReport{}
 	if v, ok := f.Get(orcaBinaryHeader); ok {
@@ -30,7 +32,7 @@ func parseLoadReport(f *header.Fields) (*orcav3.OrcaLoadReport, error) {
 	}
 	v, ok := f.Get(orcaHeader)
 	if !ok {
-		return nil, nil //nolint:nilnil // there is none, and nothing is wrong
+		return nil, nil //nolint:nilnil // a missing report is not an error
 	}
 	form, text, _ := strings.Cut(v, " ")
 	switch form {
@@ -45,14 +47,16 @@ func parseLoadReport(f *header.Fields) (*orcav3.OrcaLoadReport, error) {
 }
 
 func parseBinaryLoad(r *orcav3.OrcaLoadReport, text string) error {
-	raw, err := base64.RawStdEncoding.DecodeString(strings.TrimRight(text, "=")) // gRPC leaves the padding out
+	// gRPC omits the padding.
+	raw, err := base64.RawStdEncoding.DecodeString(strings.TrimRight(text, "="))
 	if err != nil {
 		return err
 	}
 	return proto.Unmarshal(raw, r)
 }
 
-// textLoad reads name=value, or name:value, with commas between.
+// parseTextLoad parses a comma-separated list of name=value or name:value pairs
+// into r.
 func parseTextLoad(r *orcav3.OrcaLoadReport, text string) error {
 	seen := map[string]bool{}
 	for entry := range strings.SplitSeq(text, ",") {
@@ -76,7 +80,9 @@ func parseTextLoad(r *orcav3.OrcaLoadReport, text string) error {
 	return nil
 }
 
-// setLoad sets a field of a report, or an entry of one that is a map, as in "utilization.queue".
+// setLoadMetric sets the metric with the given name in r, and reports whether
+// the name is valid. A name refers to a field, or to a map entry as in
+// "utilization.queue".
 func setLoadMetric(r *orcav3.OrcaLoadReport, name string, value float64) bool {
 	kind, key, inMap := strings.Cut(name, ".")
 	f := r.ProtoReflect().Descriptor().Fields().ByName(protoreflect.Name(kind))
@@ -94,7 +100,8 @@ func setLoadMetric(r *orcav3.OrcaLoadReport, name string, value float64) bool {
 	return true
 }
 
-// highest is the highest value of the fields that names list; of a map it may be all, as in "named_metrics.*".
+// maxLoadMetric returns the largest value among the named metrics of r. A name
+// such as "named_metrics.*" selects all entries of a map.
 func maxLoadMetric(r *orcav3.OrcaLoadReport, names []string) float64 {
 	largest := 0.0
 	for _, name := range names {

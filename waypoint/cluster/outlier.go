@@ -9,28 +9,34 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-// Outcome is what became of a request, or of a TCP session's beginning, for outlier detection.
+// An Outcome is the result of a request, or of connecting a TCP session, as
+// seen by outlier detection.
 type Outcome uint8
 
-// The outcomes. An answer is the endpoint's own doing; the local ones are what this proxy saw of the way to it.
+// The first three outcomes are responses from the endpoint. The others are
+// local-origin outcomes, which the proxy observed on the connection.
 const (
-	// Answered: a status below 500.
+	// Succeeded is a response with a status below 500.
 	Succeeded Outcome = iota
-	// ServerError: 500 or above, save the next.
+	// ServerError is a response with a status of 500 or above that is not a
+	// GatewayError.
 	ServerError
-	// GatewayError: 502, 503 or 504.
+	// GatewayError is a response with the status 502, 503 or 504.
 	GatewayError
-	// Connected: there is a connection, and an answer is waited for (HTTP).
+	// Connected means that a connection for an HTTP request was established and
+	// the response is pending.
 	Connected
-	// ConnectedFinal: there is a connection, and no more will be known (TCP).
+	// SessionConnected means that a connection for a TCP session was
+	// established. No further outcome follows.
 	SessionConnected
-	// ConnectFailed: no connection, or it was reset before an answer.
+	// ConnectFailed means that no connection was established, or that it was
+	// reset before the response.
 	ConnectFailed
-	// TimedOut: no answer in time.
+	// TimedOut means that no response arrived in time.
 	TimedOut
 )
 
-// OutcomeOf is the outcome of an answer.
+// OutcomeOf returns the outcome of a response with the given HTTP status.
 func OutcomeOf(status int) Outcome {
 	switch {
 	case status == 502, status == 503, status == 504:
@@ -41,7 +47,9 @@ func OutcomeOf(status int) Outcome {
 	return Succeeded
 }
 
-// ReportAnswer is [Host.Report] of an answer. Where the configuration lists the statuses that are errors, no others are.
+// ReportResponse reports a response with the given status to the liveness check
+// and to outlier detection. If the configuration lists error statuses, only
+// those count as errors.
 func (h *Host) ReportResponse(status int) {
 	h.MarkAlive()
 	cfg := h.cluster.Config().Outlier
@@ -56,25 +64,38 @@ func (h *Host) ReportResponse(status int) {
 	}
 }
 
-// outlier is what outlier detection knows of a host. It lives as long as the host, across pushes.
+// outlierState holds a host's outlier detection state. It lasts as long as the
+// host and survives pushes.
 type outlierState struct {
 	// Consecutive failures by kind.
 	serverErrors, gatewayErrors, localFailures atomic.Uint32
 	ejected                                    atomic.Bool
-	responses, connectAttempts                 outcomeCounts // of this interval; see program.FailurePercentage
+	// Per interval, for the failure percentage.
+	responses, connectAttempts outcomeCounts
 
-	// Under Cluster.mu:
-	ejectionMultiplier int // by which the base ejection time is multiplied
+	// The remaining fields are guarded by Cluster.mu.
+	ejectionMultiplier int // multiplies the base ejection time
 	ejectedUntil       time.Time
 }
 
-// Report tells outlier detection what became of a request. It is cheap where all goes well, and may be called from any goroutine.
+// ReportOutcome reports the outcome of a request to outlier detection. It is
+// cheap for successful requests and may be called from any goroutine.
 //
-// As in Envoy: consecutive failures of a kind eject the host, with the probability that is configured for the kind, for
-// base_ejection_time × the number of times that it has happened, max_ejection_time at most; an interval without an ejection takes
-// one off that number. Without split_external_local_origin_errors a failure to connect counts as an answer 503, and a timeout
-// as 504. At most max_ejection_percent of the cluster are ejected at the same time. ORIGINAL_DST clusters eject nobody: a client that
-// asks for an address can be sent to no other. With a failure percentage, failures are also counted by interval, whatever comes between them.
+// The rules match Envoy's:
+//   - Consecutive failures of one kind eject the host, with the enforcement
+//     probability configured for that kind.
+//   - An ejection lasts base_ejection_time multiplied by the number of
+//     ejections so far, up to max_ejection_time. Each interval without an
+//     ejection reduces that number by one.
+//   - Without split_external_local_origin_errors, a connection failure counts
+//     as a 503 and a timeout as a 504.
+//   - At most max_ejection_percent of the cluster's hosts are ejected at the
+//     same time.
+//   - If a failure percentage is configured, failures are also counted per
+//     interval, whether or not they are consecutive.
+//
+// ORIGINAL_DST clusters never eject hosts, because a request for one address
+// cannot be sent to another.
 func (h *Host) ReportOutcome(o Outcome) {
 	cfg := h.cluster.Config().Outlier
 	if cfg == nil {
@@ -83,7 +104,7 @@ func (h *Host) ReportOutcome(o Outcome) {
 	if !cfg.SplitLocalOrigin {
 		switch o {
 		case Connected:
-			return // the answer will count
+			return // the response will be reported later
 		case SessionConnected:
 			o = Succeeded
 		case ConnectFailed, TimedOut:
@@ -111,14 +132,17 @@ func (h *Host) ReportOutcome(o Outcome) {
 	}
 }
 
-// reset does not write where nothing is to be written: all requests to a host come by here.
+// resetCounter sets n to zero. It skips the write if n is already zero, because
+// every request to a host calls it.
 func resetCounter(n *atomic.Uint32) {
 	if n.Load() != 0 {
 		n.Store(0)
 	}
 }
 
-// strike counts a failure, and ejects the host when there have been enough in a row.
+// recordFailure increments the consecutive failure counter n. When n reaches
+// limit, it ejects the host with a probability of enforce percent. A limit of 0
+// disables the check.
 func (h *Host) recordFailure(n *atomic.Uint32, limit, enforce uint32) {
 	if limit == 0 || n.Add(1) != limit {
 		return
@@ -129,7 +153,7 @@ func (h *Host) recordFailure(n *atomic.Uint32, limit, enforce uint32) {
 	}
 }
 
-// Ejected tells whether outlier detection keeps the host from being picked.
+// Ejected reports whether outlier detection has ejected the host.
 func (h *Host) Ejected() bool { return h.outlier.ejected.Load() }
 
 func (c *Cluster) eject(h *Host) {
@@ -151,8 +175,8 @@ func (c *Cluster) isMemberLocked(v *clusterSnapshot, h *Host) bool {
 }
 
 // membersLocked returns the hosts that outlier detection applies to. The names
-// of a DYNAMIC_DNS cluster come and go without a new view, so for such a cluster
-// it also recounts the ejected hosts.
+// of a DYNAMIC_DNS cluster are added and removed without a new snapshot, so for
+// such a cluster it also recounts the ejected hosts.
 func (c *Cluster) membersLocked(v *clusterSnapshot) []*Host {
 	if v.dnsCache == nil {
 		return v.hosts
@@ -168,7 +192,8 @@ func (c *Cluster) membersLocked(v *clusterSnapshot) []*Host {
 }
 
 // ejectLocked ejects h unless that would exceed max_ejection_percent of the
-// given number of members. The caller must update the levels.
+// given number of members, and reports whether it did. The caller must update
+// the priority levels.
 func (c *Cluster) ejectLocked(v *clusterSnapshot, h *Host, members int) bool {
 	cfg := v.cfg.Outlier
 	if cfg == nil || v.originalDstHosts != nil || h.Ejected() {
@@ -190,19 +215,22 @@ func (c *Cluster) ejectLocked(v *clusterSnapshot, h *Host, members int) bool {
 	return true
 }
 
-// reviewLocked sees to it that a review comes.
+// scheduleOutlierCheckLocked schedules checkOutliers unless it is already
+// scheduled. The caller must hold c.mu.
 func (c *Cluster) scheduleOutlierCheckLocked(cfg *compiled.OutlierDetection) {
 	if !c.outlierCheckPending.Swap(true) {
 		time.AfterFunc(outlierInterval(cfg), c.checkOutliers)
 	}
 }
 
-// interval is how often ejections are looked at; Envoy's default is 10 s, which config has filled in.
+// outlierInterval returns the time between outlier checks. Package config has
+// already filled in Envoy's default of 10 s.
 func outlierInterval(cfg *compiled.OutlierDetection) time.Duration {
 	return max(cfg.Interval, time.Millisecond)
 }
 
-// pardon brings the host back, with a clean record.
+// uneject returns the host to service and clears its consecutive failure
+// counters.
 func (s *outlierState) uneject() {
 	s.ejected.Store(false)
 	resetCounter(&s.serverErrors)
@@ -210,14 +238,16 @@ func (s *outlierState) uneject() {
 	resetCounter(&s.localFailures)
 }
 
-// review brings hosts back whose time is over, and ejects those that have failed too often. It runs once per interval, as long as somebody is
-// ejected or has been of late, or had requests whose failures are counted.
+// checkOutliers returns hosts to service whose ejection has expired, and ejects
+// hosts whose failure percentage is too high. It runs once per interval for as
+// long as any host is ejected, was ejected recently, or had requests that count
+// toward the failure percentage.
 func (c *Cluster) checkOutliers() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	v := c.snapshot.Load()
 	cfg := v.cfg.Outlier
-	if cfg == nil { // a push has pardoned all, or the cluster is closed
+	if cfg == nil { // detection was removed, or c is closed
 		c.outlierCheckPending.Store(false)
 		return
 	}
@@ -247,7 +277,7 @@ func (c *Cluster) checkOutliers() {
 	}
 }
 
-// tally counts outcomes of an interval.
+// outcomeCounts counts a host's outcomes during one outlier detection interval.
 type outcomeCounts struct{ total, failed atomic.Uint32 }
 
 func (t *outcomeCounts) add(failed bool) {
@@ -257,10 +287,12 @@ func (t *outcomeCounts) add(failed bool) {
 	}
 }
 
-// count notes an outcome for the failure percentage: answers, and with split_external_local_origin_errors attempts to connect apart from them.
+// countOutcome records o for failure percentage ejection. With
+// split_external_local_origin_errors, connection attempts are counted
+// separately from responses.
 func (h *Host) countOutcome(o Outcome) {
 	if h.cluster.snapshot.Load().originalDstHosts != nil {
-		return // a client that asks for one host can be sent to no other
+		return // ORIGINAL_DST hosts are never ejected
 	}
 	s := &h.outlier
 	switch o {
@@ -282,7 +314,9 @@ func (h *Host) countOutcome(o Outcome) {
 	}
 }
 
-// ejectByPercentage looks back at an interval, and tells whether there were any requests in it. changed is set when a host is ejected.
+// ejectByPercentage ejects the hosts whose failure percentage in the past
+// interval reached the threshold, and sets *changed if it ejected any. It
+// reports whether the interval had any requests.
 func (c *Cluster) ejectByPercentage(v *clusterSnapshot, hosts []*Host, changed *bool) (busy bool) {
 	cfg := v.cfg.Outlier.FailurePercentage
 	responses, attempts := func(o *outlierState) *outcomeCounts { return &o.responses },
@@ -295,7 +329,7 @@ func (c *Cluster) ejectByPercentage(v *clusterSnapshot, hosts []*Host, changed *
 		var failing []*Host
 		for _, h := range hosts {
 			t := kind.of(&h.outlier)
-			n, failed := t.total.Swap(0), t.failed.Swap(0) // the next interval begins
+			n, failed := t.total.Swap(0), t.failed.Swap(0) // start the next interval
 			busy = busy || n > 0
 			if n == 0 || n < cfg.MinRequests {
 				continue

@@ -8,13 +8,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-// A host of which half of the answers in an interval are errors is ejected, though no two come in a row; not so when it has had too few
-// requests, or too few others have had enough to compare it with.
+// TestFailurePercentage verifies that a host is ejected if half of its
+// responses in an interval are errors, even though none are consecutive. It is
+// not ejected if it had too few requests, or if too few hosts had enough
+// requests.
 func TestFailurePercentage(t *testing.T) {
 	for _, tt := range []struct {
 		name            string
 		hosts, requests int
-		failing         int // of the first host's, each second one
+		failing         int // alternating errors of the first host
 		threshold       uint32
 		enforce         uint32
 		want            bool
@@ -70,7 +72,9 @@ func TestFailurePercentage(t *testing.T) {
 	}
 }
 
-// With split errors, failures to connect have a percentage of their own; and no more hosts are ejected than max_ejection_percent allows.
+// TestLocalOriginFailurePercentage verifies that connection failures have a
+// separate percentage when local-origin errors are split, and that
+// max_ejection_percent still applies.
 func TestLocalOriginFailurePercentage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := NewManager(Options{})

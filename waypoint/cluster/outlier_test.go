@@ -17,7 +17,8 @@ func testOutlierConfig() *compiled.OutlierDetection {
 	}
 }
 
-// clock runs f with a clock of its own and a cluster of four hosts.
+// withFourHostCluster calls f with a cluster of four hosts that has the outlier
+// detection o, on a fake clock.
 func withFourHostCluster(t *testing.T, o *compiled.OutlierDetection, f func(m *Manager, c *Cluster)) {
 	t.Helper()
 	synctest.Test(t, func(*testing.T) {
@@ -90,7 +91,8 @@ func TestConsecutiveFailuresEject(t *testing.T) {
 	}
 }
 
-// With a list of statuses, those are errors, and no others.
+// TestListedStatusesAreErrors verifies that only the listed statuses count as
+// errors if the configuration lists any.
 func TestListedStatusesAreErrors(t *testing.T) {
 	o := testOutlierConfig()
 	o.ErrorStatuses = []int{404, 429}
@@ -116,7 +118,9 @@ func TestOutcomeOf(t *testing.T) {
 	}
 }
 
-// Each ejection is longer than the one before it, up to the maximum; intervals without one take that back.
+// TestEjectionTimeGrows verifies that each ejection lasts longer than the
+// previous one, up to the maximum, and that intervals without an ejection
+// reduce the duration again.
 func TestEjectionTimeGrows(t *testing.T) {
 	withFourHostCluster(t, testOutlierConfig(), func(_ *Manager, c *Cluster) {
 		h := c.Hosts()[0]
@@ -129,7 +133,8 @@ func TestEjectionTimeGrows(t *testing.T) {
 			return time.Since(start)
 		}
 		for i, want := range []time.Duration{30 * time.Second, 60 * time.Second, 70 * time.Second, 70 * time.Second} {
-			if got := ejectedFor(); got < want || got > want+11*time.Second { // hosts come back at the next interval
+			// Hosts return at the next interval.
+			if got := ejectedFor(); got < want || got > want+11*time.Second {
 				t.Errorf("ejection %d lasts %v, want %v", i+1, got, want)
 			}
 		}
@@ -155,7 +160,8 @@ func TestMaxEjectionPercent(t *testing.T) {
 	})
 }
 
-// A push keeps ejections and failures so far; one that takes outlier detection away brings everybody back.
+// TestEjectionSurvivesPush verifies that a push keeps ejections and failure
+// counts, and that removing outlier detection returns all hosts to service.
 func TestEjectionSurvivesPush(t *testing.T) {
 	withFourHostCluster(t, testOutlierConfig(), func(m *Manager, c *Cluster) {
 		h, other := c.Hosts()[0], c.Hosts()[1]
@@ -173,6 +179,6 @@ func TestEjectionSurvivesPush(t *testing.T) {
 		if h.Ejected() || pickShares(t, c, 200)[h.Key] == 0 {
 			t.Error("ejected without outlier detection")
 		}
-		time.Sleep(time.Hour) // the timer finds nothing to do
+		time.Sleep(time.Hour) // let the pending timer fire
 	})
 }

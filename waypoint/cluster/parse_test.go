@@ -18,11 +18,12 @@ import (
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 )
 
-// What endpoints may say of their load in text. A report that is wrong anywhere is wrong as a whole.
+// TestParseTextLoad verifies the TEXT format of ORCA load reports. Any error
+// makes the whole report invalid.
 func TestParseTextLoad(t *testing.T) {
 	for _, c := range []struct {
 		text string
-		want string // the value that this field has: "field=value"; "" for a wrong report
+		want string // "field=value"; empty if invalid
 	}{
 		{"cpu_utilization=0.5", "cpu_utilization=0.5"},
 		{" cpu_utilization : 0.5 , , eps=3,", "eps=3"},
@@ -57,7 +58,8 @@ func TestParseTextLoad(t *testing.T) {
 	}
 }
 
-// both is a resolver that knows a name in both families, by what it is asked for.
+// A dualStackResolver returns IPv4 addresses, IPv6 addresses or both, depending
+// on the name and the requested network.
 type dualStackResolver struct{ lastNetwork string }
 
 func (b *dualStackResolver) Lookup(_ context.Context, network, host string) ([]netip.Addr, time.Duration, error) {
@@ -74,7 +76,8 @@ func (b *dualStackResolver) Lookup(_ context.Context, network, host string) ([]n
 	return []netip.Addr{v6, v4}, time.Minute, nil
 }
 
-// Which addresses of a name are used: the other family only where it is wanted, or where there is no other.
+// TestDNSLookupFamily verifies which addresses each dns_lookup_family selects.
+// The non-preferred family is used only if the preferred one has no addresses.
 func TestDNSLookupFamily(t *testing.T) {
 	const v4, v6 = "192.0.2.1", "2001:db8::1"
 	for _, c := range []struct {
@@ -106,7 +109,8 @@ func TestDNSLookupFamily(t *testing.T) {
 	}
 }
 
-// When a name is looked up again: when its answer has run out, or the cluster says so, and not all at the same moment.
+// TestDNSRefreshDelay verifies that the delay before the next lookup follows
+// the TTL or the configured refresh rate, plus jitter.
 func TestDNSRefreshDelay(t *testing.T) {
 	for _, c := range []struct {
 		dns         compiled.DNS
@@ -133,7 +137,8 @@ func TestDNSRefreshDelay(t *testing.T) {
 	}
 }
 
-// The host and the port that a request names: what looks like an address of IPv6 has no port.
+// TestSplitAuthority verifies how an authority is split. An IPv6 address
+// without brackets has no port.
 func TestSplitAuthority(t *testing.T) {
 	for authority, want := range map[string][2]string{
 		"Shop.Example": {"shop.example", ""}, "shop.example:80": {"shop.example", "80"},
@@ -146,7 +151,8 @@ func TestSplitAuthority(t *testing.T) {
 	}
 }
 
-// A refused connection has Envoy's words, which alerts look for; one on a longer way says which hop failed.
+// TestFailureReason verifies that a direct "connection refused" uses Envoy's
+// wording, which alerts match on, and that a multi-hop failure names the hop.
 func TestFailureReason(t *testing.T) {
 	for want, err := range map[string]error{
 		"delayed connect error: Connection refused": &ConnectError{

@@ -13,7 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// path is a connection that may lose what is sent on it.
+// A blackholeConn is a connection that can be made to silently drop everything
+// written to it.
 type blackholeConn struct {
 	net.Conn
 	dropping atomic.Bool
@@ -26,7 +27,7 @@ func (p *blackholeConn) Write(b []byte) (int, error) {
 	return p.Conn.Write(b)
 }
 
-// node is a ztunnel that takes any tunnel.
+// A fakeZtunnel is a dialer for an in-memory ztunnel that accepts every tunnel.
 type fakeZtunnel struct{ conns []*blackholeConn }
 
 func (n *fakeZtunnel) DialContext(context.Context, string, string) (net.Conn, error) {
@@ -41,16 +42,18 @@ func (n *fakeZtunnel) DialContext(context.Context, string, string) (net.Conn, er
 			}
 			head.Reset()
 			head.Status = 200
-			_ = s.WriteHead(&head, false) // who does not get it will tell
+			_ = s.WriteHead(&head, false) // the client detects a failure
 			_ = s.Flush()
-			_, _ = s.Read(make([]byte, 1)) // until the tunnel ends
+			_, _ = s.Read(make([]byte, 1)) // block until the tunnel ends
 		}).Serve()
 	}()
 	return p, nil
 }
 
-// The only endpoint is well, but the connection that its tunnels share has died without a word, as when a firewall forgets it. Who waits for a tunnel gets one on a new
-// connection; what is open on the old one ends after 20 seconds.
+// TestDeadConnectionIsReplaced simulates a healthy endpoint whose HBONE
+// connection dies silently, as when a firewall drops its state. A pending
+// tunnel must move to a new connection, and the tunnels on the old connection
+// must end after 20 seconds.
 func TestDeadConnectionIsReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := &fakeZtunnel{}

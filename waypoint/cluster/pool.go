@@ -14,59 +14,72 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// maxStreams is how many streams a pool puts on one connection: what Envoy and ztunnel do, and what both advertise at least.
+// maxStreamsPerConn is the maximum number of concurrent streams on a pooled
+// connection. Envoy and ztunnel use the same limit, and both advertise at least
+// this many.
 const maxStreamsPerConn = 100
 
-// Pool shares HTTP/2 connections by key. A connection whose output is blocked, that has maxStreams streams, or that got a GOAWAY
-// takes no new stream; when none is left another is dialled, once for all who wait, and never under the lock.
+// A Pool shares HTTP/2 connections, grouped by key. A connection accepts no new
+// stream if its output is blocked, it has maxStreamsPerConn streams, or it has
+// received a GOAWAY. When no connection is available, the pool dials one on
+// behalf of all waiting callers. It never dials while holding its lock.
 type Pool struct {
 	manager *Manager
 
-	// most is how many groups there may be before a new one ends one that is idle; 0: any number.
+	// maxGroups is the number of groups at which creating another one evicts an
+	// idle group. Zero means no limit.
 	maxGroups int
 
 	mu          sync.Mutex
 	groups      map[string]*connGroup
-	pingedConns []*poolConn // connections whose answer to a PING is waited for
+	pingedConns []*poolConn // awaiting a PING acknowledgment
 	closed      bool
 }
 
 type connGroup struct {
 	conns        []*poolConn
-	pendingDials int // connections being made
+	pendingDials int // connections being dialed
 	waiters      []chan struct{}
 }
 
 type poolConn struct {
 	*h2.Conn
-	streamsOpened uint32 // streams so far
+	streamsOpened uint32 // total since the connection was dialed
 	cfg           poolConfig
 	resets        resetTracker
 	pingState     pingState
 	link          *telemetry.Link
 }
 
-// maxWear is how many more streams than have completed may be reset on a connection before it takes no new ones. Peers close a
-// connection on which too many are (CVE-2023-44487; Envoy and this proxy: 500), and with it the requests of everybody: a client that
-// gives up all the time must not get that far on a connection that it shares. The streams that are open then may be reset besides.
+// maxResetDebt is the number by which reset streams may exceed completed
+// streams before a connection is retired. The connection's open streams may
+// still be reset after that.
+//
+// Peers close a connection that has too many resets (CVE-2023-44487; the limit
+// is 500 in Envoy and in this proxy), which fails all requests on it. A client
+// that constantly cancels requests must not be able to cause that on a shared
+// connection.
 const maxResetDebt = 200
 
-// wear estimates the peer's own count of our resets on a connection: each reset adds one to it, and each stream that completes takes one off, as on
-// our side.
+// A resetTracker estimates the peer's count of the streams that were reset
+// locally on a connection. Each reset adds one and each completed stream
+// subtracts one, as in package h2.
 type resetTracker struct {
-	resets, completed int64 // as of the last look
+	resets, completed int64 // totals at the last check
 	debt              int64
-	retired           bool // over maxWear: the connection ends with the streams that it has
+	retired           bool // exceeded maxResetDebt; now draining
 }
 
-// over takes new totals and tells whether there were too many resets.
+// updateAndCheck records the new totals of reset and completed streams, and
+// reports whether the debt exceeds maxResetDebt.
 func (w *resetTracker) updateAndCheck(resets, completed int64) bool {
 	w.debt = max(0, w.debt+resets-w.resets-(completed-w.completed))
 	w.resets, w.completed = resets, completed
 	return w.debt > maxResetDebt
 }
 
-// worn tells whether the connection has had too many resets, and then lets it end.
+// retireIfTooManyResets reports whether the connection has had too many resets
+// and, if so, starts draining it. active is its number of open streams.
 func (c *poolConn) retireIfTooManyResets(active int) bool {
 	if c.resets.retired {
 		return true
@@ -74,37 +87,41 @@ func (c *poolConn) retireIfTooManyResets(active int) bool {
 	resets, ended := c.Stats().ResetsSent, int64(c.streamsOpened)-int64(active)
 	if c.resets.updateAndCheck(resets, max(ended, resets)-resets) {
 		c.resets.retired = true
-		go c.Shutdown(drainGrace) // takes it out of the pool, whose lock is held here
+		// Shutdown removes the connection from the pool, whose lock is held
+		// here.
+		go c.Shutdown(drainGrace)
 	}
 	return c.resets.retired
 }
 
-// full tells whether the connection has had as many streams as it may.
+// reachedMaxRequests reports whether the connection has carried the maximum
+// number of requests.
 func (c *poolConn) reachedMaxRequests() bool {
 	return c.cfg.maxRequests > 0 && c.streamsOpened >= c.cfg.maxRequests
 }
 
-// open opens a stream. With its last one the connection ends.
+// openStream opens a stream, and starts draining the connection if this is the
+// last stream that it may carry.
 func (c *poolConn) openStream() (*h2.Stream, error) {
 	s, err := c.Open()
 	if err == nil {
 		c.streamsOpened++
 		if c.reachedMaxRequests() {
-			go c.Shutdown(0) // as in worn
+			go c.Shutdown(0) // Shutdown acquires the pool's lock
 		}
 	}
 	return s, err
 }
 
-// poolConfig is what a connection is made with.
+// poolConfig holds the settings for new connections in a [Pool].
 type poolConfig struct {
 	http2         compiled.HTTP2Settings
 	headerOptions compiled.UpstreamHeaderOptions
 	idleTimeout   time.Duration
 	maxRequests   uint32
-	maxAge        time.Duration // 0: none
+	maxAge        time.Duration // 0 means no limit
 	onClose       func()
-	newLink       func(message.Conn) *telemetry.Link // nil: nobody asks about the connection
+	newLink       func(message.Conn) *telemetry.Link // nil if no telemetry link is needed
 }
 
 // streamLimit returns how many concurrent streams a connection may carry. The
@@ -118,7 +135,8 @@ func (c *poolConfig) streamLimit() int {
 
 func newPool(m *Manager) *Pool { return &Pool{manager: m, groups: map[string]*connGroup{}} }
 
-// tryOpen opens a stream on a connection that is there.
+// tryOpen opens a stream on an existing connection for key. It returns nil if
+// no connection has capacity.
 func (p *Pool) tryOpen(key string) (*h2.Stream, *telemetry.Link) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -142,7 +160,8 @@ func (g *connGroup) tryOpenLocked() (*h2.Stream, *telemetry.Link) {
 	return nil, nil
 }
 
-// open opens a stream, dialling if there is no room. Errors are what dial returned, or ctx's.
+// open opens a stream for key, and calls dial if no connection has capacity. It
+// fails if dial fails, ctx ends or the pool is closed.
 func (p *Pool) open(
 	ctx context.Context, key string, dial func(context.Context) (message.Conn, error), cfg poolConfig,
 ) (*h2.Stream, *telemetry.Link, error) {
@@ -164,7 +183,8 @@ func (p *Pool) open(
 			p.mu.Unlock()
 			return s, link, nil
 		}
-		// Who comes when as many connections are being made as all that wait can fill, waits for one of them.
+		// Wait instead of dialing if the pending connections have capacity for
+		// this caller and all earlier waiters.
 		if g.pendingDials*cfg.streamLimit() > len(g.waiters)+g.pendingDials && cfg.maxRequests != 1 {
 			ready := make(chan struct{})
 			g.waiters = append(g.waiters, ready)
@@ -188,9 +208,11 @@ func (p *Pool) open(
 		if err == nil {
 			if p.closed {
 				err = &ConnectError{Hop: "pool", Err: errors.New("shut down")}
-			} else if s, err = c.openStream(); err == nil { // else it has ended meanwhile, and nobody would take it out again
+			} else if s, err = c.openStream(); err == nil {
+				// Add the connection only if it is still usable. If it has
+				// already ended, nothing would remove it again.
 				g.conns = append(g.conns, c)
-				if p.groups[key] != g { // drained meanwhile: the way to the endpoint has changed
+				if p.groups[key] != g { // drained because dial settings changed
 					go c.Shutdown(drainGrace)
 				}
 			}
@@ -200,7 +222,9 @@ func (p *Pool) open(
 		p.removeIfEmptyLocked(key, g)
 		p.mu.Unlock()
 		for _, w := range waiters {
-			close(w) // they look again: for room on the new connection, or to dial themselves after a failure
+			// The waiter retries. It uses the new connection, or dials by
+			// itself after a failure.
+			close(w)
 		}
 		if c != nil && err != nil {
 			c.Close(nil)
@@ -212,7 +236,8 @@ func (p *Pool) open(
 	}
 }
 
-// retireLocked ends a group that nobody uses.
+// evictIdleGroupLocked shuts down one group that has no streams, dials or
+// waiters. The caller must hold p.mu.
 func (p *Pool) evictIdleGroupLocked() {
 	for key, g := range p.groups {
 		busy := g.pendingDials > 0 || len(g.waiters) > 0
@@ -224,13 +249,13 @@ func (p *Pool) evictIdleGroupLocked() {
 		}
 		delete(p.groups, key)
 		for _, c := range g.conns {
-			go c.Shutdown(0) // takes the pool's lock
+			go c.Shutdown(0) // Shutdown acquires the pool's lock
 		}
 		return
 	}
 }
 
-// connect makes a connection and starts its reader.
+// connect dials a connection and starts serving it in a new goroutine.
 func (p *Pool) connect(
 	ctx context.Context, key string, dial func(context.Context) (message.Conn, error), cfg poolConfig,
 ) (*poolConn, error) {
@@ -249,7 +274,7 @@ func (p *Pool) connect(
 	o.OnGoAway = func(*h2.Conn) { p.remove(key, c) }
 	c.Conn = h2.NewClient(conn, o)
 	go func() {
-		_ = c.Serve() // the streams on it learn of the error
+		_ = c.Serve() // the streams receive the error
 		p.remove(key, c)
 		if cfg.onClose != nil {
 			cfg.onClose()
@@ -269,14 +294,17 @@ func (p *Pool) remove(key string, c *poolConn) {
 	p.removeIfEmptyLocked(key, g)
 }
 
-// forgetLocked takes a group out that has nothing any more. Nobody else does: the connections' own idle timeout closes them.
+// removeIfEmptyLocked removes g from the pool if it has no connections, dials
+// or waiters. No periodic sweep is needed, because idle connections close on
+// their own timeout. The caller must hold p.mu.
 func (p *Pool) removeIfEmptyLocked(key string, g *connGroup) {
 	if len(g.conns) == 0 && g.pendingDials == 0 && len(g.waiters) == 0 && p.groups[key] == g {
 		delete(p.groups, key)
 	}
 }
 
-// drain makes the connections take no new streams and end with those they have.
+// drain removes all connections from the pool and shuts them down gracefully,
+// so that their open streams can finish.
 func (p *Pool) drain() {
 	p.mu.Lock()
 	groups := p.groups
@@ -289,11 +317,12 @@ func (p *Pool) drain() {
 	}
 }
 
-// drainGrace is how long streams on a drained upstream connection may go on: an hour, like an idle connection; those that are
-// still open then are of tunnels that nobody closes.
+// drainGrace is how long streams may continue on a drained upstream connection.
+// It equals the default idle timeout of one hour. Streams that are still open
+// by then belong to abandoned tunnels.
 const drainGrace = time.Hour
 
-// close ends all connections.
+// close closes all connections immediately and prevents new ones.
 func (p *Pool) close() {
 	p.mu.Lock()
 	p.closed = true
@@ -307,7 +336,8 @@ func (p *Pool) close() {
 	}
 }
 
-// Conns is the number of open connections, for /stats.
+// NumConns returns the number of connections in the pool, for the /stats
+// endpoint.
 func (p *Pool) NumConns() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -318,22 +348,27 @@ func (p *Pool) NumConns() int {
 	return n
 }
 
-// pinged is what is known of a connection since it was sent a PING. Pool.mu guards it.
+// pingState tracks a connection after a liveness PING was sent on it. It is
+// guarded by Pool.mu.
 type pingState struct {
-	awaitingAck     bool // for the answer, or anything else
+	awaitingAck     bool // any received data counts as an ack
 	bytesReadAtPing int64
 	ticksWaited     int
 }
 
-// stuck tells whether the peer has said nothing for a second since it was asked. Such a connection takes no new streams.
+// isStalled reports whether the peer has sent nothing for one second since the
+// PING. A stalled connection gets no new streams.
 func (p *pingState) isStalled() bool { return p.ticksWaited >= ticksPerSecond }
 
-// tooLong is how long a connection may be without an answer to a PING before it is closed: what istiod sets for the clients' HBONE connections.
+// pingTimeoutTicks is how long, in liveness ticks, a connection may stay
+// unresponsive after a PING before it is closed. It matches the 20 s that
+// istiod sets for downstream HBONE connections.
 const pingTimeoutTicks = 20 * ticksPerSecond
 
 var errPingTimeout = errors.New("peer did not respond to PING")
 
-// ask sends a PING on the connections of a group, and tells whether all of them are known to be stuck.
+// pingGroup sends a PING on each connection for key that has none outstanding.
+// It reports whether all of these connections are already known to be stalled.
 func (p *Pool) pingGroup(key string) (stalled bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -345,13 +380,14 @@ func (p *Pool) pingGroup(key string) (stalled bool) {
 		if !c.pingState.awaitingAck {
 			c.pingState = pingState{awaitingAck: true, bytesReadAtPing: c.Stats().BytesRead}
 			p.pingedConns = append(p.pingedConns, c)
-			go c.Ping() // may wait for the output's lock
+			go c.Ping() // may wait for the output lock
 		}
 	}
 	return g.isStalled()
 }
 
-// silent tells whether all connections of a group are stuck.
+// isGroupStalled reports whether the pool has connections for key and all of
+// them are stalled.
 func (p *Pool) isGroupStalled(key string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -368,8 +404,9 @@ func (g *connGroup) isStalled() bool {
 	return len(g.conns) > 0
 }
 
-// listen is a round: it looks whether anything has come on the connections that were sent a PING. What has come shows that the peer is there, even
-// if the answer waits behind a long download.
+// checkPings runs on every liveness tick and closes connections that have not
+// responded to a PING within pingTimeoutTicks. Any received data counts as a
+// response, because the acknowledgment may be queued behind a large download.
 func (p *Pool) checkPings() {
 	p.mu.Lock()
 	var timedOut []*poolConn

@@ -12,7 +12,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// tunnel opens one to h.
+// openTunnel opens a tunnel to h.
 func (f *fakeNode) openTunnel(h *Host) message.Conn {
 	conn, err := h.Connect(context.Background(), nil)
 	if err != nil {
@@ -21,7 +21,8 @@ func (f *fakeNode) openTunnel(h *Host) message.Conn {
 	return conn
 }
 
-// wantNodes wants so many connections to have been made to the node, so many of them to be open, and so many to take tunnels.
+// wantHBONEConns verifies how many connections to the node were made in total,
+// are still open, and are in the pool.
 func (f *fakeNode) wantHBONEConns(made, open, pooled int) {
 	f.t.Helper()
 	synctest.Wait()
@@ -45,7 +46,8 @@ func (f *fakeNode) wantHBONEConns(made, open, pooled int) {
 	f.manager.tunnelPool.mu.Unlock()
 }
 
-// The tunnels to all pods of a node share a connection, a hundred of them.
+// TestTunnelsShareAConnection verifies that up to 100 tunnels to the pods of
+// one node share a connection.
 func TestTunnelsShareAConnection(t *testing.T) {
 	withFakeNode(t, compiled.Cluster{Endpoints: []*compiled.Endpoint{podEndpoint(1), podEndpoint(2)}},
 		func(f *fakeNode, _ *Host) {
@@ -65,7 +67,9 @@ func TestTunnelsShareAConnection(t *testing.T) {
 		})
 }
 
-// A connection ends with its last tunnel, when it has been idle, and when the node says so. The next tunnel has another one.
+// TestTunnelConnectionCloseConditions verifies that a connection closes after
+// its last allowed tunnel, after its idle timeout, and after a GOAWAY. The next
+// tunnel then uses a new connection.
 func TestTunnelConnectionCloseConditions(t *testing.T) {
 	limited := podEndpoint(1)
 	limited.Hops[1].MaxRequests, limited.Hops[1].IdleTimeout = 2, 5*time.Minute
@@ -92,7 +96,9 @@ func TestTunnelConnectionCloseConditions(t *testing.T) {
 	})
 }
 
-// A client that gives up all the time wears a connection out before its peer would close it under the others.
+// TestConnectionIsRetiredAfterManyResets verifies that a connection is retired
+// when a client keeps resetting tunnels, before the peer would close it and
+// fail the other tunnels.
 func TestConnectionIsRetiredAfterManyResets(t *testing.T) {
 	withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, h *Host) {
 		lasting := f.openTunnel(h)
@@ -113,7 +119,9 @@ func TestConnectionIsRetiredAfterManyResets(t *testing.T) {
 	})
 }
 
-// slowDial is a way to the farm's node that takes a second, and fails the first so many times.
+// slowDial returns a function that connects to the node after one second,
+// except that its first failures calls fail. count returns the number of calls
+// so far.
 func (f *fakeNode) slowDial(failures int) (dial func(context.Context) (message.Conn, error), count func() int) {
 	var mu sync.Mutex
 	n := 0
@@ -130,7 +138,9 @@ func (f *fakeNode) slowDial(failures int) (dial func(context.Context) (message.C
 	}, count
 }
 
-// Those who come while a connection is being made wait for it, as many as it has room for. When it fails, that is its maker's failure alone.
+// TestCallersShareAPendingDial verifies that callers wait for a connection that
+// is being dialed, up to its capacity, and that a failed dial fails only the
+// caller that started it.
 func TestCallersShareAPendingDial(t *testing.T) {
 	for _, c := range []struct {
 		callers, failures int
@@ -174,7 +184,8 @@ func TestCallersShareAPendingDial(t *testing.T) {
 	})
 }
 
-// A connection that is ready when its pool has been closed is closed, too.
+// TestPoolClosesWhileConnecting verifies that a connection whose dial completes
+// after the pool was closed is closed too.
 func TestPoolClosesWhileConnecting(t *testing.T) {
 	withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, _ *Host) {
 		dial, _ := f.slowDial(0)
@@ -186,12 +197,16 @@ func TestPoolClosesWhileConnecting(t *testing.T) {
 	})
 }
 
-// A connection that does not answer PING takes no tunnels after a second, and ends after twenty. Whatever comes on it meanwhile saves it.
+// TestPingDetectsStalledConnection verifies that a connection that ignores a
+// PING gets no new tunnels after one second and is closed after twenty, unless
+// it receives data in the meantime.
 func TestPingDetectsStalledConnection(t *testing.T) {
 	for _, responds := range []bool{true, false} {
 		withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, h *Host) {
 			f.openTunnel(h)
-			time.Sleep(time.Minute) // until the rounds rest: this test makes them itself
+			// Wait until the liveness check stops, because this test runs the
+			// ticks itself.
+			time.Sleep(time.Minute)
 			p, key := f.manager.tunnelPool, hopsKey(podEndpoint(1).Hops[:1])
 			advanceTicks := func(n int) {
 				for range n {

@@ -8,23 +8,28 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-// level is one priority.
+// A priorityLevel holds the hosts of one priority.
 type priorityLevel struct {
-	hostSet         // usable hosts, or all of them when the level panics
-	healthy     int // of total
+	hostSet         // usable hosts; all hosts in panic mode
+	healthy     int // usable hosts, out of total
 	total       int
 	draining    int // not counted in total, because they have not failed
 	inPanicMode bool
 	// capacity is the fraction of all traffic that the level can accept.
 	capacity float64
-	// localities is set when a locality is picked first (LB.LocalityWeighted); sum is that of their weights.
+	// localities is set if a locality is picked before a host
+	// (LB.LocalityWeighted). totalLocalityWeight is the sum of their effective
+	// weights.
 	localities          []localityHosts
 	totalLocalityWeight float64
-	// table is set for policies that hash. It is built when it is first asked for.
+	// hashTable is set for the hashing policies. It builds the table on its
+	// first call.
 	hashTable func() hashTable
 }
 
-// locality is a part of a level. Its weight is LocalityWeight, less when many of its hosts are down.
+// localityHosts holds the usable hosts of one locality within a priority level.
+// Its effective weight is the configured LocalityWeight, reduced if many of its
+// hosts are down.
 type localityHosts struct {
 	hostSet
 	total            int
@@ -32,11 +37,12 @@ type localityHosts struct {
 	effectiveWeight  float64
 }
 
-// overprovisioning is Envoy's default factor: a priority, or a locality, keeps all of its load until fewer than 1/1.4 of it is
-// healthy.
+// overprovisioningFactor is Envoy's default. A priority or locality keeps all
+// of its traffic until less than 1/1.4 of its hosts are healthy.
 const overprovisioningFactor = 1.4
 
-// levelsLocked sorts hosts by priority and leaves out those that must not be picked.
+// buildLevelsLocked groups hosts by priority and omits those that must not be
+// picked. The caller must hold c.mu.
 func (c *Cluster) buildLevelsLocked(hosts []*Host, cfg *compiled.Cluster) []priorityLevel {
 	c.pendingEjections.Store(0)
 	markAvoidedHosts(hosts, c.ejectedCount, cfg.Outlier)
@@ -120,8 +126,9 @@ func assessHealth(levels []priorityLevel, panicThreshold float64) {
 	}
 }
 
-// byLocality divides the level. Localities without weight or without a usable host get nothing; if none is left, as when no
-// locality has a weight, the level is not divided.
+// splitByLocality groups the level's usable hosts by locality. Localities with
+// no weight or no usable host get no traffic. If that excludes all localities,
+// as when none has a weight, the level is not split.
 func (l *priorityLevel) splitByLocality(hosts []*Host, priority uint32) {
 	index := map[compiled.Locality]int{}
 	var all []localityHosts
@@ -154,8 +161,10 @@ func (l *priorityLevel) splitByLocality(hosts []*Host, priority uint32) {
 	}
 }
 
-// shares is the part of each host in a table. With localities it is the host's part of its locality's, and a locality's part does
-// not shrink with its health: its hosts take over from each other, as in Envoy.
+// hashShares returns each host's fraction of the level's hash table. With
+// localities, a host gets a fraction of its locality's share. As in Envoy, a
+// locality's share does not shrink when its hosts fail; its remaining hosts
+// take over their part.
 func (l *priorityLevel) hashShares() []hostShare {
 	if len(l.localities) == 0 {
 		return l.appendShares(nil, 1)
@@ -172,7 +181,8 @@ func (l *priorityLevel) hashShares() []hostShare {
 	return out
 }
 
-// appendShares divides a part of a table among the hosts, by weight.
+// appendShares divides the fraction size of a hash table among the hosts by
+// weight, and appends the results to out.
 func (g *hostSet) appendShares(out []hostShare, size float64) []hostShare {
 	for _, h := range g.hosts {
 		out = append(out, hostShare{h, size * float64(max(h.Endpoint().Weight, 1)) / float64(g.totalWeight)})
@@ -180,7 +190,8 @@ func (g *hostSet) appendShares(out []hostShare, size float64) []hostShare {
 	return out
 }
 
-// within picks the locality.
+// pickLocality returns the hosts of a locality chosen at random by weight, or
+// all of the level's hosts if the level is not split by locality.
 func (l *priorityLevel) pickLocality() *hostSet {
 	if len(l.localities) == 0 {
 		return &l.hostSet
@@ -192,17 +203,22 @@ func (l *priorityLevel) pickLocality() *hostSet {
 		}
 		x -= l.localities[i].effectiveWeight
 	}
-	return &l.localities[len(l.localities)-1].hostSet // rounding
+	return &l.localities[len(l.localities)-1].hostSet // reached only through rounding errors
 }
 
-// Making the levels of a large cluster takes a millisecond, and when a zone fails, its endpoints are ejected one after the other. So ejections
-// are gathered there for a tenth of a second. Until then a pick that meets an ejected host draws again, and makes the levels anew when that is in vain.
+// Building the priority levels of a large cluster takes about a millisecond,
+// and when a zone fails, its endpoints are ejected one by one. In a cluster of
+// at least largeClusterSize hosts, ejections are therefore batched for
+// levelRebuildDelay. In the meantime, a pick that hits an ejected host draws
+// again, and forces a rebuild if that keeps happening.
 const (
-	largeClusterSize  = 500 // hosts
+	largeClusterSize  = 500 // in hosts
 	levelRebuildDelay = 100 * time.Millisecond
 )
 
-// ejectedLocked is due when a host has been ejected.
+// onEjectedLocked updates the priority levels after a host was ejected. It
+// rebuilds them immediately in a small cluster, and after levelRebuildDelay in
+// a large one. The caller must hold c.mu.
 func (c *Cluster) onEjectedLocked(v *clusterSnapshot) {
 	if n := c.pendingEjections.Add(1); len(v.hosts) < largeClusterSize {
 		c.rebuildLevelsLocked()
@@ -211,9 +227,12 @@ func (c *Cluster) onEjectedLocked(v *clusterSnapshot) {
 	}
 }
 
-// pickOnce picks a host that is not ejected, unless the level panics.
+// pickNotEjected picks a host that is not ejected, unless its priority level is
+// in panic mode.
 func (c *Cluster) pickNotEjected(v *clusterSnapshot, p *PickContext, attempt int) *Host {
-	const draws = 8 // of which one in four or fewer meets an ejected host
+	// At most one draw in four hits an ejected host, so this many draws rarely
+	// force a rebuild.
+	const draws = 8
 	h := c.pickByPolicy(v, p, attempt)
 	for i := 1; h != nil && h.Ejected() && c.pendingEjections.Load() > 0; i++ {
 		if i == draws {
@@ -225,7 +244,8 @@ func (c *Cluster) pickNotEjected(v *clusterSnapshot, p *PickContext, attempt int
 	return h
 }
 
-// relevel makes the levels anew if they are out of date.
+// rebuildLevelsIfStale rebuilds the priority levels if they do not reflect all
+// ejections.
 func (c *Cluster) rebuildLevelsIfStale() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -234,7 +254,8 @@ func (c *Cluster) rebuildLevelsIfStale() {
 	}
 }
 
-// relevelLocked makes a view in which the hosts' health is what it is now.
+// rebuildLevelsLocked installs a snapshot whose priority levels reflect the
+// hosts' current health. The caller must hold c.mu.
 func (c *Cluster) rebuildLevelsLocked() {
 	v := *c.snapshot.Load()
 	v.levels = c.buildLevelsLocked(v.hosts, v.cfg)

@@ -2,7 +2,8 @@ package cluster
 
 import "testing"
 
-// Priorities that are to be left out get nothing, as long as there is another one.
+// TestSkippedPriorities verifies that skipped priorities get no traffic as long
+// as another priority has capacity.
 func TestSkippedPriorities(t *testing.T) {
 	hosts := hostSet{hosts: []*Host{{}}}
 	v := &clusterSnapshot{

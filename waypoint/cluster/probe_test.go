@@ -17,7 +17,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// watched is a cluster of two endpoints in simulated time. The second is well; a test says how the first one takes connections.
+// A livenessFixture is a cluster of two endpoints on a fake clock. The second
+// endpoint is healthy, and the test controls how the first one responds to
+// dials.
 type livenessFixture struct {
 	*Cluster
 	first, other *Host
@@ -26,7 +28,7 @@ type livenessFixture struct {
 	mu        sync.Mutex
 	dialDelay time.Duration
 	dialErr   error
-	dialTimes []string // when
+	dialTimes []string // of the first endpoint
 	log       strings.Builder
 }
 
@@ -52,7 +54,8 @@ func (w *livenessFixture) Write(p []byte) (int, error) {
 	return w.log.Write(p)
 }
 
-// set says how long a connection takes from now on, and its error.
+// setDialResult sets the duration and the error of later dials to the first
+// endpoint.
 func (w *livenessFixture) setDialResult(takes time.Duration, fails error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -78,7 +81,8 @@ func (w *livenessFixture) DialContext(ctx context.Context, _, address string) (n
 	return c, nil
 }
 
-// told returns when the first endpoint was dialled, and what the log has, since that was asked last.
+// takeDialsAndLog returns the times at which the first endpoint was dialed and
+// the log output, both since the previous call.
 func (w *livenessFixture) takeDialsAndLog() (dialed, log string) {
 	synctest.Wait()
 	w.mu.Lock()
@@ -89,7 +93,8 @@ func (w *livenessFixture) takeDialsAndLog() (dialed, log string) {
 	return dialed, log
 }
 
-// until returns how long it takes, in rounds, until the first endpoint is that; a minute if it does not come to it.
+// timeUntil advances the clock tick by tick until the first endpoint is in
+// state s, and returns the elapsed time. It stops after a minute.
 func (w *livenessFixture) timeUntil(s Liveness) (d time.Duration) {
 	for synctest.Wait(); w.first.Liveness() != s && d < time.Minute; synctest.Wait() {
 		time.Sleep(livenessTick)
@@ -104,7 +109,8 @@ func completeRequest(h *Host) {
 	h.EndRequest()
 }
 
-// A connection that fails is silence only if nobody has said anything.
+// TestDialErrorsThatMarkHostUnreachable verifies that a failed dial marks a
+// host as unreachable only if the host did not respond at all.
 func TestDialErrorsThatMarkHostUnreachable(t *testing.T) {
 	for err, unreachable := range map[error]bool{
 		syscall.EHOSTUNREACH: true, syscall.ENETUNREACH: true, syscall.ETIMEDOUT: true, syscall.ECONNREFUSED: false,
@@ -117,7 +123,7 @@ func TestDialErrorsThatMarkHostUnreachable(t *testing.T) {
 			}
 		})
 	}
-	for _, ours := range []bool{true, false} { // whose time is over: the cluster's, or that of a caller in a hurry
+	for _, ours := range []bool{true, false} { // the cluster's timeout, or the caller's
 		withLivenessFixture(t, compiled.Cluster{ConnectTimeout: 100 * time.Millisecond}, func(w *livenessFixture) {
 			w.setDialResult(time.Hour, nil)
 			ctx, cancel := context.WithTimeout(context.Background(),
@@ -131,7 +137,9 @@ func TestDialErrorsThatMarkHostUnreachable(t *testing.T) {
 	}
 }
 
-// An endpoint that takes no connections is asked at once, then after pauses that double up to eight seconds. A refusal is an answer.
+// TestProbeBackoffAndRecovery verifies that an unreachable endpoint is probed
+// immediately, and then at intervals that double up to eight seconds.
+// "Connection refused" counts as a response.
 func TestProbeBackoffAndRecovery(t *testing.T) {
 	for _, back := range []error{nil, syscall.ECONNREFUSED} {
 		withLivenessFixture(t, compiled.Cluster{}, func(w *livenessFixture) {
@@ -163,7 +171,8 @@ func TestProbeBackoffAndRecovery(t *testing.T) {
 	}
 }
 
-// No probe is made while one is under way, and one that has waited for long is made anew when another endpoint is back.
+// TestProbesOneAtATime verifies that probes do not overlap, and that a
+// long-pending probe is restarted when another endpoint recovers.
 func TestProbesOneAtATime(t *testing.T) {
 	withLivenessFixture(t, compiled.Cluster{ConnectTimeout: 10100 * time.Millisecond}, func(w *livenessFixture) {
 		w.setDialResult(time.Hour, nil)
@@ -173,7 +182,9 @@ func TestProbesOneAtATime(t *testing.T) {
 		}
 		time.Sleep(13850 * time.Millisecond)
 		synctest.Wait()
-		w.manager.checker.mu.Lock() // what the last round has written is read here, and the next one reads what is written here
+		// Synchronize with the previous and next liveness ticks, which access
+		// the same state.
+		w.manager.checker.mu.Lock()
 		w.applyLivenessChanges([]livenessChange{{w.other, Responsive}})
 		w.manager.checker.mu.Unlock()
 		time.Sleep(time.Second)
@@ -183,7 +194,9 @@ func TestProbesOneAtATime(t *testing.T) {
 	})
 }
 
-// A way that is always slow is no silence: the cluster learns to wait three times as long, and forgets that by halves.
+// TestDialGraceAdaptsToSlowPath verifies that a path that is always slow is not
+// treated as unreachable. The cluster learns to wait three times the dial time,
+// and then halves that grace period every minute.
 func TestDialGraceAdaptsToSlowPath(t *testing.T) {
 	withLivenessFixture(t, compiled.Cluster{}, func(w *livenessFixture) {
 		w.setDialResult(2100*time.Millisecond, nil)
@@ -202,7 +215,8 @@ func TestDialGraceAdaptsToSlowPath(t *testing.T) {
 			t.Errorf("a minute later: patience for %d rounds", w.dialGraceTicks.Load())
 		}
 	})
-	withLivenessFixture(t, compiled.Cluster{}, func(w *livenessFixture) { // one that was only interrupted teaches nothing
+	// An interruption adds no grace.
+	withLivenessFixture(t, compiled.Cluster{}, func(w *livenessFixture) {
 		w.setDialResult(2100*time.Millisecond, nil)
 		_, _ = w.first.Connect(context.Background(), nil)
 		synctest.Wait()
@@ -213,7 +227,9 @@ func TestDialGraceAdaptsToSlowPath(t *testing.T) {
 	})
 }
 
-// Where max_connections leaves no room for a probe, an answer shows that the endpoint is back. Who waits for that room moves on.
+// TestRecoveryWhenLimitBlocksProbe verifies that a response restores an
+// endpoint if max_connections prevents a probe, and that a request waiting for
+// a connection to it picks another host.
 func TestRecoveryWhenLimitBlocksProbe(t *testing.T) {
 	for limit, back := range map[uint32]bool{1: true, 9: false} {
 		withLivenessFixture(t, compiled.Cluster{
@@ -240,7 +256,8 @@ func TestRecoveryWhenLimitBlocksProbe(t *testing.T) {
 	}
 }
 
-// A probe that waits takes no client's place under max_connections.
+// TestProbesDoNotUseConnectionLimit verifies that a pending probe does not
+// count against max_connections.
 func TestProbesDoNotUseConnectionLimit(t *testing.T) {
 	withLivenessFixture(t, compiled.Cluster{CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1}},
 		func(w *livenessFixture) {
@@ -255,9 +272,11 @@ func TestProbesDoNotUseConnectionLimit(t *testing.T) {
 		})
 }
 
-// ignore has the first endpoint leave so many requests without an answer, while the other one answers some and leaves some.
+// simulateIgnoredRequests starts requests on the first endpoint that never get
+// a response. The other endpoint responds to some requests and leaves others
+// waiting.
 func (w *livenessFixture) simulateIgnoredRequests(requests, responded, waiting int) {
-	w.other.BeginRequest() // for the rounds to know both
+	w.other.BeginRequest() // so that the check observes both hosts
 	time.Sleep(2 * time.Second)
 	synctest.Wait()
 	completeRequest(w.other)
@@ -271,19 +290,21 @@ func (w *livenessFixture) simulateIgnoredRequests(requests, responded, waiting i
 	}
 }
 
-// An endpoint is mute when it would be chance once in a million that none of its requests is answered.
+// TestUnresponsiveThreshold verifies that an endpoint is marked as unresponsive
+// when the probability that it ignored all its requests by coincidence is below
+// one in a million.
 func TestUnresponsiveThreshold(t *testing.T) {
 	for _, c := range []struct {
 		policy                       compiled.LBPolicy
 		requests, responded, waiting int
 		unresponsive                 bool
 	}{
-		{compiled.Random, 3, 105, 0, true}, // 107³ is more than e¹⁴, and 106³ is less
+		{compiled.Random, 3, 105, 0, true}, // 106³ < e¹⁴ < 107³
 		{compiled.Random, 3, 104, 0, false},
 		{compiled.Random, 2, 5000, 0, false},
 		{compiled.Random, 5, 15, 0, true},
 		{compiled.Random, 5, 14, 0, false},
-		{compiled.Random, 21, 49, 50, true}, // each second one waits elsewhere, too
+		{compiled.Random, 21, 49, 50, true}, // half are pending at the other host too
 		{compiled.Random, 20, 49, 50, false},
 		{compiled.RingHash, 50, 500, 0, false},
 		{compiled.Maglev, 50, 500, 0, false},
@@ -298,7 +319,9 @@ func TestUnresponsiveThreshold(t *testing.T) {
 	}
 }
 
-// A mute endpoint gets a client's request every eight seconds, or after a minute more while one waits there. An answer brings it back.
+// TestUnresponsiveHostGetsTrialRequests verifies that an unresponsive endpoint
+// receives a client's request every eight seconds, or a minute later while a
+// request is pending there. A response restores it.
 func TestUnresponsiveHostGetsTrialRequests(t *testing.T) {
 	for waits, want := range map[bool]string{
 		false: "7.75s 15.75s 23.75s 31.75s 39.75s 47.75s 55.75s 1m3.75s", true: "1m7.75s",
@@ -331,7 +354,9 @@ func TestUnresponsiveHostGetsTrialRequests(t *testing.T) {
 	}
 }
 
-// One that was taken for mute, and was only slow, has longer the next time, up to five seconds.
+// TestSlowEndpointGetsMoreTime verifies that an endpoint that was marked as
+// unresponsive, but was only slow, gets more time on each later occasion, up to
+// five seconds.
 func TestSlowEndpointGetsMoreTime(t *testing.T) {
 	withLivenessFixture(t, compiled.Cluster{}, func(w *livenessFixture) {
 		var took []time.Duration
@@ -341,7 +366,7 @@ func TestSlowEndpointGetsMoreTime(t *testing.T) {
 			for range 20 {
 				completeRequest(w.first)
 			}
-			w.other.BeginRequest() // so that the rounds go on
+			w.other.BeginRequest() // keep the liveness check running
 			w.timeUntil(Responsive)
 			completeRequest(w.other)
 			for i := range 500 {
@@ -358,7 +383,9 @@ func TestSlowEndpointGetsMoreTime(t *testing.T) {
 	})
 }
 
-// While a session says nothing its connection is sent a PING, less and less often. An answer ends that.
+// TestPingBackoffDuringIdleSession verifies that the connection of an idle
+// session is pinged at increasing intervals, and that a response stops the
+// PINGs.
 func TestPingBackoffDuringIdleSession(t *testing.T) {
 	withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, h *Host) {
 		h.BeginRequest()
@@ -389,7 +416,9 @@ func TestPingBackoffDuringIdleSession(t *testing.T) {
 	})
 }
 
-// What is idle on the way to a dead node would get no answer, even when there is a new node in its place.
+// TestUnreachableHostClosesIdleConnections verifies that idle connections to a
+// dead node are closed, because they would not work even after a new node
+// replaced it.
 func TestUnreachableHostClosesIdleConnections(t *testing.T) {
 	withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, h *Host) {
 		f.wantRequestOnConn(h, nil, "1")
@@ -401,19 +430,20 @@ func TestUnreachableHostClosesIdleConnections(t *testing.T) {
 	})
 }
 
-// max_ejection_percent bounds those that are ejected and those that are avoided together.
+// TestMarkAvoidedHosts verifies that max_ejection_percent limits ejected and
+// avoided hosts together.
 func TestMarkAvoidedHosts(t *testing.T) {
 	for _, c := range []struct {
-		hosts   string // w: well, s: silent, e: ejected, b: both
-		percent uint32 // 0: it is not set
-		want    string // a: avoided
+		hosts   string // w: well, s: down, e: ejected, b: s and e
+		percent uint32 // 0 if not set
+		want    string // "a" marks an avoided host
 	}{
 		{"wsss", 0, ".aaa"}, {"ssss", 0, "...."}, {"esss", 0, "...."}, {"wbss", 0, "..aa"}, {"swww", 0, "a..."},
 		{"wsss", 50, ".aa."}, {"wess", 50, "..a."}, {"wees", 50, "...."}, {"wsss", 49, ".a.."}, {"wsss", 200, ".aaa"},
 	} {
 		hosts, ejected := newWeightedHostSet(1, 1, 1, 1).hosts, 0
 		for i, h := range hosts {
-			h.liveness.avoided.Store(i%2 == 0) // whatever it was before
+			h.liveness.avoided.Store(i%2 == 0) // the previous value must not matter
 			if c.hosts[i] == 's' || c.hosts[i] == 'b' {
 				h.liveness.state.Store(int32(Unresponsive))
 			}
@@ -434,7 +464,9 @@ func TestMarkAvoidedHosts(t *testing.T) {
 	}
 }
 
-// A zone that fails does not fill the log: twenty lines a minute, and the next one says how many were left out.
+// TestLivenessLogIsRateLimited verifies that a zone failure produces at most
+// twenty log lines per minute, and that the next line reports how many were
+// suppressed.
 func TestLivenessLogIsRateLimited(t *testing.T) {
 	withLivenessFixture(t, compiled.Cluster{}, func(w *livenessFixture) {
 		for _, c := range []struct {

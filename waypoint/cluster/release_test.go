@@ -11,7 +11,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-// An endpoint that closes its connection with an answer sees it end in order, and not a reset that its logs would complain of.
+// TestConnectionCloseHeaderClosesGracefully verifies that an endpoint that
+// responds with "Connection: close" sees a normal close and not a reset, which
+// it would log as an error.
 func TestConnectionCloseHeaderClosesGracefully(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -10,7 +10,8 @@ func TestResetTracker(t *testing.T) {
 	if w.updateAndCheck(maxResetDebt, 500) {
 		t.Error("many completed")
 	}
-	if w.updateAndCheck(2*maxResetDebt, 500) { // what completed before counts no further than to zero, as with the peer
+	// As on the peer, earlier completions reduce the debt only to zero.
+	if w.updateAndCheck(2*maxResetDebt, 500) {
 		t.Error("as many as allowed, again")
 	}
 	if !w.updateAndCheck(2*maxResetDebt+1, 500) {

@@ -13,16 +13,19 @@ import (
 	"golang.org/x/net/dns/dnsmessage"
 )
 
-// Resolver looks names up.
+// A Resolver resolves DNS names.
 type Resolver interface {
-	// Lookup returns the addresses of a name, of network "ip", "ip4" or "ip6", and for how long they hold: the shortest TTL of the
-	// answer. 0: nobody said, as for names of /etc/hosts. A *net.DNSError with IsNotFound says that the name has no addresses: every question
-	// about it was answered.
+	// Lookup returns the addresses of host for the network "ip", "ip4" or
+	// "ip6", and the shortest TTL in the DNS response. The TTL is 0 if it is
+	// unknown, as for names in /etc/hosts. A *net.DNSError with IsNotFound
+	// means that every query got a response and the name has no addresses.
 	Lookup(ctx context.Context, network, host string) (addrs []netip.Addr, ttl time.Duration, err error)
 }
 
-// NewResolver makes a Resolver that looks names up as r does: with its Dial, if it has one, and by the search list and the servers of
-// /etc/resolv.conf. Package net tells no TTL; this one listens to the answers that net reads. nil: as [net.DefaultResolver].
+// NewResolver returns a Resolver that resolves names as r does, using its Dial
+// function, if any, and the search list and servers in /etc/resolv.conf.
+// Package net does not expose TTLs, so the Resolver reads them from the DNS
+// responses that net receives. If r is nil, [net.DefaultResolver] is used.
 func NewResolver(r *net.Resolver) Resolver {
 	if r == nil {
 		r = net.DefaultResolver
@@ -40,7 +43,8 @@ func (r *ttlResolver) Lookup(ctx context.Context, network, host string) ([]netip
 	if !isNameNotFound(err) {
 		return addrs, ttl, err
 	}
-	// Package net may say so when one question was answered, and another one, for IPv4 or for a name of the search list, was not.
+	// Package net may report "not found" even though a query for one address
+	// family or search domain got no response. Confirm with strict lookups.
 	for _, family := range []string{"ip4", "ip6"} {
 		if network != "ip" && network != family {
 			continue
@@ -66,7 +70,7 @@ func (r *ttlResolver) lookup(
 			if err != nil {
 				return nil, err
 			}
-			if p, ok := c.(net.PacketConn); ok { // by this package net tells UDP from TCP
+			if p, ok := c.(net.PacketConn); ok { // how package net detects UDP
 				return &dnsPacketConn{dnsConn: dnsConn{Conn: c, ttl: recorder}, PacketConn: p}, nil
 			}
 			return &dnsConn{Conn: c, ttl: recorder, isStream: true}, nil
@@ -75,7 +79,8 @@ func (r *ttlResolver) lookup(
 	return addrs, recorder.get(), err
 }
 
-// ttl is the shortest one of the answers to a look-up: there is one for IPv4 and one for IPv6, at the same time.
+// A ttlRecorder records the shortest TTL among the responses to one lookup. The
+// IPv4 and IPv6 responses may arrive concurrently.
 type ttlRecorder struct {
 	mu       sync.Mutex
 	known    bool
@@ -88,7 +93,8 @@ func (t *ttlRecorder) get() time.Duration {
 	return time.Duration(t.shortest) * time.Second
 }
 
-// hear takes a message of a server. Those that are no answer with addresses, such as those for other names of the search list, say nothing.
+// recordMessage records the TTL of the DNS message b. It ignores messages that
+// contain no addresses, such as responses for other search domains.
 func (t *ttlRecorder) recordMessage(b []byte) {
 	var p dnsmessage.Parser
 	h, err := p.Start(b)
@@ -98,7 +104,7 @@ func (t *ttlRecorder) recordMessage(b []byte) {
 	shortest, addresses := ^uint32(0), false
 	for {
 		r, err := p.AnswerHeader()
-		if err != nil { // the end, or what package net will not take either
+		if err != nil { // no more records, or a malformed one
 			break
 		}
 		addresses = addresses || r.Type == dnsmessage.TypeA || r.Type == dnsmessage.TypeAAAA
@@ -117,12 +123,13 @@ func (t *ttlRecorder) recordMessage(b []byte) {
 	}
 }
 
-// listening is a connection to a DNS server.
+// A dnsConn is a connection to a DNS server that records the TTLs of the
+// responses read from it.
 type dnsConn struct {
 	net.Conn
 	ttl      *ttlRecorder
 	isStream bool
-	partial  []byte // of a stream, until a message is whole
+	partial  []byte // an incomplete message read over TCP
 }
 
 func (c *dnsConn) Read(b []byte) (int, error) {
@@ -132,7 +139,7 @@ func (c *dnsConn) Read(b []byte) (int, error) {
 		return n, err
 	}
 	c.partial = append(c.partial, b[:n]...)
-	for len(c.partial) >= 2 { // each message follows its length (RFC 1035, 4.2.2)
+	for len(c.partial) >= 2 { // length-prefixed (RFC 1035, 4.2.2)
 		end := 2 + int(binary.BigEndian.Uint16(c.partial))
 		if len(c.partial) < end {
 			break
@@ -143,8 +150,10 @@ func (c *dnsConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// packets is a connection over UDP. A question without an answer is sent again every second: package net waits for five. Nodes are known to lose one of the
-// questions for IPv4 and IPv6, which leave at the same time, when both make an entry in the table of connections.
+// A dnsPacketConn is a dnsConn over UDP. It retransmits a query every second
+// until a response arrives, whereas package net waits for five seconds. Nodes
+// are known to drop one of the simultaneous IPv4 and IPv6 queries when both
+// create a conntrack entry.
 type dnsPacketConn struct {
 	dnsConn
 	net.PacketConn

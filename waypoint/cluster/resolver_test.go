@@ -17,8 +17,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-// answerer is a DNS server that knows long.example, by way of another name with a shorter TTL. Over UDP its answers are cut off, so
-// that the client comes again over TCP, if truncate is set.
+// startDNSServer starts a DNS server on loopback and returns a resolver that
+// uses it. The server resolves long.example through a CNAME record whose TTL is
+// shorter than that of the address. If truncate is set, UDP responses are
+// truncated, so that the client retries over TCP.
 func startDNSServer(t *testing.T, truncate bool) *net.Resolver {
 	t.Helper()
 	respond := func(query []byte, cut bool) []byte {
@@ -63,7 +65,7 @@ func startDNSServer(t *testing.T, truncate bool) *net.Resolver {
 			if err != nil {
 				return
 			}
-			_, _ = udp.WriteTo(respond(b[:n], truncate), from) // who gets none asks again
+			_, _ = udp.WriteTo(respond(b[:n], truncate), from) // the client retries after a failure
 		}
 	}()
 	go func() {
@@ -84,7 +86,7 @@ func startDNSServer(t *testing.T, truncate bool) *net.Resolver {
 				}
 				a := respond(query, false)
 				_, _ = c.Write(append(binary.BigEndian.AppendUint16(nil, uint16(len(a))),
-					a...)) //nolint:gosec // a short answer
+					a...)) // the response is short
 			}()
 		}
 	}()
@@ -110,7 +112,7 @@ func TestResolverReturnsShortestTTL(t *testing.T) {
 	}
 }
 
-// lossy loses the first packet.
+// A dropFirstConn drops the first packet written to it.
 type dropFirstConn struct {
 	*net.UDPConn
 	dropped bool
@@ -124,7 +126,7 @@ func (c *dropFirstConn) Write(b []byte) (int, error) {
 	return c.UDPConn.Write(b)
 }
 
-// deaf loses every question for IPv4.
+// A dropIPv4QueryConn drops every query for an A record.
 type dropIPv4QueryConn struct{ *net.UDPConn }
 
 func (c dropIPv4QueryConn) Write(b []byte) (int, error) {
@@ -135,7 +137,8 @@ func (c dropIPv4QueryConn) Write(b []byte) (int, error) {
 	return c.UDPConn.Write(b)
 }
 
-// A name is only gone when every question about it was answered.
+// TestResolverTimeoutIsNotNameNotFound verifies that a name is reported as not
+// found only if every query for it got a response.
 func TestResolverTimeoutIsNotNameNotFound(t *testing.T) {
 	r := startDNSServer(t, false)
 	if _, _, err := NewResolver(r).Lookup(t.Context(), "ip", "nobody.example."); !isNameNotFound(err) {
@@ -156,7 +159,8 @@ func TestResolverTimeoutIsNotNameNotFound(t *testing.T) {
 	}
 }
 
-// A question that got lost is asked again after a second.
+// TestResolverRetransmitsLostQuery verifies that a lost query is sent again
+// after a second.
 func TestResolverRetransmitsLostQuery(t *testing.T) {
 	r := startDNSServer(t, false)
 	dial := r.Dial
@@ -174,8 +178,9 @@ func TestResolverRetransmitsLostQuery(t *testing.T) {
 	}
 }
 
-// With respect_dns_ttl a name is looked up again when its TTL has passed, not after dns_refresh_rate; and a request that comes with the
-// cluster waits for the first answer.
+// TestDNSClusterRespectsTTL verifies that respect_dns_ttl refreshes a name
+// after its TTL instead of dns_refresh_rate, and that a request to a new
+// cluster waits for the first lookup.
 func TestDNSClusterRespectsTTL(t *testing.T) {
 	z := newFakeResolver(map[string][]string{"a.example": {"192.0.2.1"}})
 	z.ttl = 30 * time.Millisecond
@@ -215,7 +220,9 @@ func TestDNSClusterRespectsTTL(t *testing.T) {
 	}
 }
 
-// A name that is gone leaves no endpoint, but for LOGICAL_DNS; a server that does not answer leaves those that were there.
+// TestDeletedNameRemovesEndpoints verifies that a name that no longer exists
+// loses its endpoints, except with LOGICAL_DNS, and that a DNS server failure
+// keeps them.
 func TestDeletedNameRemovesEndpoints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		z := newFakeResolver(map[string][]string{"a.example": {"192.0.2.1"}})
@@ -234,7 +241,7 @@ func TestDeletedNameRemovesEndpoints(t *testing.T) {
 			},
 		})
 		reaches := func(name string) bool { _, err := m.Get(name).Pick(&PickContext{}); return err == nil }
-		// looked waits until each cluster has asked for the name again.
+		// waitForLookups waits until each cluster has looked the name up again.
 		waitForLookups := func() {
 			before := z.lookupCount("a.example")
 			time.Sleep(50 * time.Millisecond)
@@ -261,7 +268,9 @@ func TestDeletedNameRemovesEndpoints(t *testing.T) {
 	})
 }
 
-// Before a name counts as gone it is asked for again, by each family that is wanted: package net may have passed over a question that failed.
+// TestResolverConfirmsNotFoundPerFamily verifies that each requested address
+// family is queried again before a name is reported as not found, because
+// package net may have ignored a failed query.
 func TestResolverConfirmsNotFoundPerFamily(t *testing.T) {
 	for network, want := range map[string][2]int32{"ip": {2, 2}, "ip4": {2, 0}, "ip6": {0, 2}} {
 		r := startDNSServer(t, false)
@@ -274,7 +283,7 @@ func TestResolverConfirmsNotFoundPerFamily(t *testing.T) {
 			return queryCountingConn{c.(*net.UDPConn), queries}, nil
 		}
 		_, _, err := NewResolver(r).Lookup(t.Context(), network, "nobody.example.")
-		for i, family := range []string{"IPv4", "IPv6"} { // a question whose answer is slow is repeated
+		for i, family := range []string{"IPv4", "IPv6"} { // retransmissions may add queries
 			if n := queries[i].Load(); !isNameNotFound(err) || n < want[i] || want[i] == 0 && n > 0 {
 				t.Errorf("%s: %d questions for %s, want %d; %v", network, n, family, want[i], err)
 			}
@@ -282,7 +291,7 @@ func TestResolverConfirmsNotFoundPerFamily(t *testing.T) {
 	}
 }
 
-// counting counts the questions for IPv4 and for IPv6.
+// A queryCountingConn counts the IPv4 and IPv6 queries written to it.
 type queryCountingConn struct {
 	*net.UDPConn
 	queries *[2]atomic.Int32

@@ -8,7 +8,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-// A fourth host that comes later gets a tenth of its share at first, half of it after half of the window, and all of it then.
+// TestSlowStart verifies that a new host gets a tenth of its share at first,
+// half of it halfway through the window, and all of it at the end.
 func TestSlowStart(t *testing.T) {
 	for _, policy := range []compiled.LBPolicy{compiled.RoundRobin, compiled.LeastRequest} {
 		synctest.Test(t, func(t *testing.T) {
@@ -36,7 +37,8 @@ func TestSlowStart(t *testing.T) {
 	}
 }
 
-// When all hosts are new they share alike.
+// TestSlowStartWhenAllHostsAreNew verifies that hosts get equal shares if all
+// of them are in slow start.
 func TestSlowStartWhenAllHostsAreNew(t *testing.T) {
 	_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: makeEndpoints(3),
 		LB: compiled.LBConfig{SlowStart: &compiled.SlowStart{Window: time.Hour, Aggression: 2, MinWeight: 0.1}}})

@@ -31,7 +31,8 @@ func (h *Host) Tunnel(ctx context.Context, b *Binding, t *compiled.ConnectReques
 		return conn, err
 	}
 	if denied, ok := errors.AsType[*hbone.StatusError](err); ok {
-		// A StatusError would be diagnosed as a denial by the endpoint's ztunnel.
+		// A StatusError would be diagnosed as a denial by the endpoint's
+		// ztunnel.
 		err = fmt.Errorf("the forward proxy responded with status %d", denied.Status)
 	}
 	return nil, &ConnectError{
@@ -56,7 +57,7 @@ func (h *Host) tunnelHTTP2(ctx context.Context, b *Binding, t *compiled.ConnectR
 		limited, cancel := context.WithTimeout(ctx, h.cluster.ConnectTimeout())
 		conn, err := hbone.Connect(limited, stream, t.Authority, nil, t.UsePost)
 		cancel()
-		if !errors.Is(err, h2.ErrGoAway) { // After GOAWAY, nothing was sent.
+		if !errors.Is(err, h2.ErrGoAway) { // after a GOAWAY, nothing was sent
 			return conn, err
 		}
 	}

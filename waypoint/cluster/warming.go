@@ -6,16 +6,16 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-// warming is the state of an EDS cluster whose first endpoints have not arrived.
-// Requests for the cluster wait for them, so a push that adds a cluster and
-// routes to it fails no request and delays no other Service.
+// warmingState is the state of an EDS cluster whose first endpoints have not
+// arrived. Requests for the cluster wait for them, so a push that adds a
+// cluster and routes to it fails no request and delays no other Service.
 type warmingState struct {
 	done     chan struct{} // closed when the cluster is warm or removed
 	deadline time.Time
 }
 
-// nextWarming returns the warming state for the configuration cfg, or nil if the
-// cluster is not warming. last is the current state.
+// nextWarming returns the warming state for the configuration cfg, or nil if
+// the cluster is not warming. last is the current state.
 func (c *Cluster) nextWarming(last *warmingState, cfg *compiled.Cluster) *warmingState {
 	switch {
 	case cfg.Warm || c.manager.opts.WarmTimeout == 0:

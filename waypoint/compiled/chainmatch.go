@@ -7,32 +7,36 @@ import (
 	"sort"
 )
 
-// PortSet is a set of destination port ranges, [From, To), in ascending order and apart from one another.
+// A PortSet is a set of destination ports, stored as disjoint ranges in
+// ascending order.
 type PortSet []PortRange
 
-// PortRange is a half-open range, as envoy.type.v3.Int32Range.
+// A PortRange is the half-open range [From, To), like envoy.type.v3.Int32Range.
 type PortRange struct{ From, To uint32 }
 
-// Has tells whether port is in the set.
+// Contains reports whether port is in the set.
 func (s PortSet) Contains(port uint16) bool {
 	i := sort.Search(len(s), func(i int) bool { return s[i].To > uint32(port) })
 	return i < len(s) && s[i].From <= uint32(port)
 }
 
-// Ranges maps addresses to port matches by longest prefix, as xds.type.matcher.v3.IPMatcher does; of two equal prefixes the
-// one listed first wins. A service's VIPs are all /32 or /128, so the exact map answers nearly always.
+// An AddressTable maps destination addresses to port matches by longest prefix,
+// like xds.type.matcher.v3.IPMatcher. Of two equal prefixes, the first one
+// added wins. A Service's VIPs are all /32 or /128, so nearly every lookup is
+// resolved by the exact map.
 type AddressTable struct {
 	exact         map[netip.Addr]*PortMatch
-	prefixes      map[netip.Prefix]*PortMatch // those that are no single address
-	prefixLengths []int                       // of these, descending
+	prefixes      map[netip.Prefix]*PortMatch // excludes single addresses
+	prefixLengths []int                       // distinct lengths in prefixes, descending
 }
 
-// NewRanges makes an empty table, with room for n addresses.
+// NewAddressTable returns an empty table with capacity for n addresses.
 func NewAddressTable(n int) *AddressTable {
 	return &AddressTable{exact: make(map[netip.Addr]*PortMatch, n), prefixes: map[netip.Prefix]*PortMatch{}}
 }
 
-// Add enters a prefix. An equal one that is there already stays, and Add returns false.
+// Add maps the prefix p to m. If the table already contains p, Add keeps the
+// existing entry and returns false.
 func (r *AddressTable) Add(p netip.Prefix, m *PortMatch) bool {
 	if a := p.Addr(); a.Is4In6() && p.Bits() >= 96 {
 		p = netip.PrefixFrom(a.Unmap(), p.Bits()-96)
@@ -56,7 +60,8 @@ func (r *AddressTable) Add(p netip.Prefix, m *PortMatch) bool {
 	return !exists
 }
 
-// Lookup returns the match for an address, nil if no prefix holds it.
+// Lookup returns the match of the longest prefix that contains a, or nil if
+// there is none.
 func (r *AddressTable) Lookup(a netip.Addr) *PortMatch {
 	if r == nil {
 		return nil
@@ -74,7 +79,7 @@ func (r *AddressTable) Lookup(a netip.Addr) *PortMatch {
 	return nil
 }
 
-// All calls f for each prefix, in no order.
+// ForEach calls f for each prefix in the table, in unspecified order.
 func (r *AddressTable) ForEach(f func(netip.Prefix, *PortMatch)) {
 	for a, m := range r.exact {
 		f(netip.PrefixFrom(a, a.BitLen()), m)
@@ -84,26 +89,31 @@ func (r *AddressTable) ForEach(f func(netip.Prefix, *PortMatch)) {
 	}
 }
 
-// PortMatch is what a range leads to: a protocol match per port, or one for every port.
+// A PortMatch selects a [ProtocolMatch] by destination port.
 type PortMatch struct {
 	Ports map[uint16]*ProtocolMatch
-	// Any is used for ports that are not in Ports (attached workloads: any port).
+	// AnyPort is used for ports that are not in Ports. Attached workloads use
+	// it to accept any port.
 	AnyPort *ProtocolMatch
 }
 
-// ProtocolMatch is a leaf: one chain, or one per sniffed protocol.
+// A ProtocolMatch is a leaf of a filter chain matcher. It holds either a single
+// chain or one chain per sniffed protocol.
 type ProtocolMatch struct {
-	// Chain is set when the protocol does not matter.
+	// Chain is non-nil if the protocol does not affect the choice.
 	Chain *Chain
-	// Otherwise the chain by what the inspector saw. A nil entry means Else.
+	// If Chain is nil, the HTTP inspector's result selects HTTP10, HTTP11 or
+	// H2C. Default is used if the selected field is nil.
 	HTTP10, HTTP11, H2C *Chain
 	Default             *Chain
 }
 
-// Sniffed is what the http_inspector made of the first bytes.
+// A SniffedProtocol is the protocol that the HTTP inspector detected in a
+// connection's first bytes.
 type SniffedProtocol uint8
 
-// The protocols that the inspector tells apart. NotSniffed: the port is not inspected.
+// The results of the HTTP inspector. NotSniffed means that the port is not
+// inspected.
 const (
 	NotSniffed SniffedProtocol = iota
 	UnknownProtocol
@@ -112,13 +122,15 @@ const (
 	H2C
 )
 
-// ForProtocol returns the leaf's chain, or nil: nothing is configured for that protocol.
+// ForProtocol returns the chain for protocol s, or nil if none is configured.
 func (m *ProtocolMatch) ForProtocol(s SniffedProtocol) *Chain {
 	sniffed := [...]*Chain{HTTP10: m.HTTP10, HTTP11: m.HTTP11, H2C: m.H2C}
 	return cmp.Or(m.Chain, sniffed[s], m.Default)
 }
 
-// Lookup finds the leaf for a tunnel: by its authority if authorities are matched, else by its local address. nil: no chain.
+// Lookup returns the match for a tunnel. It tries the CONNECT authority first
+// if the listener matches authorities, and then the tunnel's local address. It
+// returns nil if no chain matches.
 func (d *InternalListener) Lookup(authority string, local netip.AddrPort) *ProtocolMatch {
 	if d.Authorities != nil {
 		if m := d.Authorities[authority].lookupPort(local.Port()); m != nil {
@@ -143,17 +155,18 @@ func (m *PortMatch) lookupPort(p uint16) *ProtocolMatch {
 	return m.AnyPort
 }
 
-// Inspects tells whether the http_inspector looks at connections to this port.
+// InspectsHTTP reports whether the http_inspector runs on connections to port.
 func (d *InternalListener) InspectsHTTP(port uint16) bool {
 	return d.HTTPInspector && !d.HTTPInspectorDisabled.Contains(port)
 }
 
-// InspectsTLS tells whether the tls_inspector does.
+// InspectsTLS reports whether the tls_inspector runs on connections to port.
 func (d *InternalListener) InspectsTLS(port uint16) bool {
 	return d.TLSInspector && !d.TLSInspectorDisabled.Contains(port)
 }
 
-// EachChain calls f for each filter chain that a tunnel may come to, once.
+// EachChain calls f once for each filter chain that an internal listener can
+// select.
 func (p *Config) EachChain(f func(*Chain)) {
 	seen := map[*Chain]bool{nil: true}
 	leaf := func(m *ProtocolMatch) {

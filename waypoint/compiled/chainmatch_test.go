@@ -7,7 +7,9 @@ import (
 
 func matchForChain(name string) *ProtocolMatch { return &ProtocolMatch{Chain: &Chain{Name: name}} }
 
-// Longest prefix wins, of equal ones the first; an address in several families is one.
+// TestAddressTableLookup verifies that the longest prefix wins, that the first
+// of two equal prefixes wins, and that an IPv4-mapped address equals its IPv4
+// form.
 func TestAddressTableLookup(t *testing.T) {
 	r := NewAddressTable(0)
 	for _, e := range []struct{ prefix, name string }{
@@ -33,7 +35,8 @@ func TestAddressTableLookup(t *testing.T) {
 	}
 }
 
-// An address's ports are looked up exactly; a leaf may depend on what was sniffed.
+// TestInternalListenerLookup verifies that ports are matched exactly and that
+// the chain can depend on the sniffed protocol.
 func TestInternalListenerLookup(t *testing.T) {
 	d := &InternalListener{
 		Addresses: NewAddressTable(0), HTTPInspector: true, HTTPInspectorDisabled: PortSet{{80, 81}, {443, 444}},

@@ -11,23 +11,31 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 )
 
-// Cluster is a compiled cluster. Its load-balancer state and its connections live in package cluster, under Name.
+// A Cluster is a compiled xDS cluster. Package cluster keeps its load balancer
+// state and its connections under Name.
 type Cluster struct {
 	Name string
-	// Internal is set when the cluster's only endpoint is an internal listener that dispatches (main_internal): a tunnel that
-	// is routed here goes on inside the process.
+	// InternalListener is non-nil if the cluster's only endpoint is an internal
+	// listener that selects filter chains (main_internal). A tunnel routed to
+	// such a cluster continues inside the process.
 	InternalListener *InternalListener
-	// Endpoints by priority, then in the order of the config. nil until the cluster's first assignment came (Warm is false).
+	// Endpoints is sorted by priority, and then in configuration order. It is
+	// nil until the cluster's first assignment arrives; Warm is false until
+	// then.
 	Endpoints []*Endpoint
-	// Warm: the assignment has arrived (EDS), or none is needed.
+	// Warm is true if the cluster's EDS assignment has arrived or the cluster
+	// needs none.
 	Warm bool
-	// Drop is the part of the requests that are refused on purpose, of 1 (policy.drop_overloads of the assignment).
+	// DropFraction is the fraction of requests, from 0 to 1, that are dropped
+	// on purpose (policy.drop_overloads of the assignment).
 	DropFraction float64
-	// OriginalDst is set for clusters whose endpoint is the tunnel's own destination.
+	// OriginalDst is non-nil if the cluster's endpoint is the tunnel's own
+	// destination.
 	OriginalDst *OriginalDst
-	// DNS names to resolve, for clusters of type STRICT_DNS and LOGICAL_DNS.
+	// DNS holds the names to resolve for a STRICT_DNS or LOGICAL_DNS cluster.
 	DNS *DNS
-	// Dynamic is set for clusters whose endpoints are the names that clients ask for.
+	// DynamicDNS is non-nil if the cluster's endpoints are the host names that
+	// clients request.
 	DynamicDNS *DynamicDNS
 
 	ConnectTimeout  time.Duration // Envoy's default is 5 s
@@ -35,78 +43,102 @@ type Cluster struct {
 	CircuitBreakers CircuitBreakers
 	Outlier         *OutlierDetection
 
-	// Protocol of HTTP requests to the endpoints.
-	Protocol    Protocol
-	IdleTimeout time.Duration // of a pooled connection; Envoy's default is 1 h
-	// MaxRequests per connection; 0: no limit.
+	// Protocol is the HTTP version used for requests to the endpoints.
+	Protocol Protocol
+	// IdleTimeout is how long a pooled connection may be idle. Envoy's default
+	// is 1 h.
+	IdleTimeout time.Duration
+	// MaxRequests limits the requests per upstream connection. Zero means no
+	// limit.
 	MaxRequests           uint32
 	MaxConnectionDuration time.Duration
-	// MaxStreamDuration bounds an attempt, from its connection to its last byte; 0: nothing does.
+	// MaxStreamDuration limits one attempt, from its connection to its last
+	// byte. Zero means no limit.
 	MaxStreamDuration time.Duration
-	// HTTP2 is what http2_protocol_options says of connections to the endpoints.
+	// HTTP2 holds the http2_protocol_options for connections to the endpoints.
 	HTTP2 HTTP2Settings
-	// Heads is what holds for the heads of answers.
+	// Headers holds the limits on response headers and the casing of header
+	// names.
 	Headers UpstreamHeaderOptions
-	// AutoSNI: the SNI is the host of the request's authority; AutoSANValidation: the certificate must have that name.
+	// If AutoSNI is true, the SNI is the host of the request's authority. If
+	// AutoSANValidation is true, the endpoint's certificate must contain that
+	// name.
 	AutoSNI, AutoSANValidation bool
-	// SNIHeader is a header, in lower case, whose value takes the authority's place for these two; "": none.
+	// SNIHeader is the lower-case name of a header whose value replaces the
+	// authority for AutoSNI and AutoSANValidation. It may be empty.
 	SNIHeader string
-	// TellsClient: a PROXY header says who the client is, so that a connection belongs to one client.
+	// SendsProxyHeader is true if connections start with a PROXY protocol
+	// header. The header identifies the client, so each connection belongs to
+	// one client.
 	SendsProxyHeader bool
 
-	// AltStatName is how logs and spans call the cluster, if it is not empty.
+	// AltStatName, if not empty, is the cluster's name in logs and spans.
 	AltStatName string
-	// Service is metadata istio.services[0], for telemetry.
+	// Service is the first entry of the cluster's istio.services metadata.
+	// Telemetry uses it.
 	Service  telemetry.Service
 	Metadata *corev3.Metadata
 
 	ConfigErr error
 }
 
-// Binds tells whether a connection to the cluster is made for one name or one client, rather than for all requests.
+// NeedsDedicatedConns reports whether a connection to the cluster is tied to
+// one server name or one client, and so cannot be shared by all requests.
 func (c *Cluster) NeedsDedicatedConns() bool {
 	return c.AutoSNI || c.AutoSANValidation || c.SendsProxyHeader
 }
 
-// AnswerHeads says what heads endpoints may answer with, and how names are written to them in HTTP/1.1.
+// UpstreamHeaderOptions limits the response headers that endpoints may send,
+// and specifies the casing of header names sent to them in HTTP/1.1.
 type UpstreamHeaderOptions struct {
-	// MaxBytes (max_response_headers_kb) and MaxFields (max_headers_count) bound a head. 0: Envoy's defaults, which are 80 KiB in HTTP/1.1,
-	// 60 KiB in HTTP/2, and 100 fields.
+	// MaxBytes (max_response_headers_kb) and MaxCount (max_headers_count) limit
+	// the headers of a response. Zero selects Envoy's defaults: 80 KiB in
+	// HTTP/1.1, 60 KiB in HTTP/2, and 100 headers.
 	MaxBytes, MaxCount int
 	Case               header.CaseFormat // header_key_format
 }
 
-// Protocol says how HTTP requests are sent upstream (HttpProtocolOptions).
+// Protocol selects the HTTP version of upstream requests (HttpProtocolOptions).
 type Protocol uint8
 
-// The upstream protocols. UseDownstream: as the request came.
+// The upstream protocols. UseDownstream selects the version that the client
+// used.
 const (
 	UpstreamHTTP1 Protocol = iota
 	UpstreamHTTP2
 	UseDownstream
 )
 
-// Endpoint is one place that a request can go to.
+// An Endpoint is one upstream destination of a cluster.
 type Endpoint struct {
-	// Key identifies the endpoint within its cluster across pushes; load-balancer and health state hang on it.
+	// Key identifies the endpoint within its cluster across pushes. Load
+	// balancer and health state are stored under it.
 	Key string
-	// Display is the endpoint as access logs and /clusters print it: "10.0.0.1:80" or "envoy://connect_originate/10.0.0.1:80".
+	// DisplayName is the endpoint as access logs and /clusters print it, such
+	// as "10.0.0.1:80" or "envoy://connect_originate/10.0.0.1:80".
 	DisplayName string
-	// Address is the application's address (the pod's), for peer metadata; not valid if it is a name.
+	// Address is the application pod's address, which is used to look up peer
+	// metadata. It is invalid if the endpoint is a host name.
 	Address  netip.AddrPort
 	Health   Health
 	Weight   uint32 // at least 1
 	Priority uint32
 	Locality Locality
-	// LocalityWeight is the weight of the endpoint's locality, for LB.LocalityWeighted; 0: the locality gets nothing.
+	// LocalityWeight is the weight of the endpoint's locality when
+	// [LBConfig.LocalityWeighted] is set. A locality of weight 0 receives no
+	// traffic.
 	LocalityWeight uint32
-	// Hostname is Endpoint.hostname, or the name that a DNS cluster resolves.
+	// Hostname is the xDS Endpoint.hostname, or the name that a DNS cluster
+	// resolves.
 	Hostname string
-	// Hops lead to the endpoint, outermost first. Empty with Refused set.
+	// Hops lists the connection layers needed to reach the endpoint, outermost
+	// first. It is empty if ConfigErr is set.
 	Hops []Hop
-	// Workload is metadata istio.workload: "name;namespace;canonical name;revision;cluster".
+	// Workload is the endpoint's istio.workload metadata, in the form
+	// "name;namespace;canonical name;revision;cluster".
 	Workload string
-	// Remote tells that the address is that of a gateway into another network, and not the application's.
+	// ViaNetworkGateway is true if Address belongs to a gateway into another
+	// network rather than to the application.
 	ViaNetworkGateway bool
 	Metadata          *corev3.Metadata
 	ConfigErr         error
@@ -115,10 +147,12 @@ type Endpoint struct {
 // Locality is config.core.v3.Locality.
 type Locality struct{ Region, Zone, SubZone string }
 
-// Health is LbEndpoint.health_status, reduced to what load balancing does with it.
+// Health is LbEndpoint.health_status, reduced to the states that load balancing
+// distinguishes.
 type Health uint8
 
-// The health states: Unknown counts as healthy, Timeout as unhealthy, as in Envoy.
+// The health states. As in Envoy, UNKNOWN is treated as healthy and TIMEOUT as
+// unhealthy.
 const (
 	Healthy Health = iota
 	Unhealthy
@@ -126,130 +160,169 @@ const (
 	Degraded
 )
 
-// Hop is one layer on the way to an endpoint. One of Dial, TLS, Connect, Proxy is set.
+// A Hop is one layer of the connection to an endpoint. Exactly one of Dial,
+// TLS, Connect and ProxyProtocol is set.
 type Hop struct {
-	Dial string // "ip:port", TCP
-	// Also are further addresses of the same endpoint, which are tried in turn when Dial can't be reached.
+	Dial string // TCP address as "ip:port"
+	// FallbackAddrs are further addresses of the same endpoint. They are tried
+	// in order if Dial cannot be reached.
 	FallbackAddrs []string
-	// Chosen: a client has chosen the endpoint, by its name. Addresses that only this proxy can reach are not dialled for it.
+	// ClientChosen is true if a client selected the endpoint by host name.
+	// Addresses that only this proxy can reach are not dialed for such an
+	// endpoint.
 	ClientChosen  bool
 	TLS           *ClientTLS
 	Connect       *ConnectRequest
 	ProxyProtocol ProxyProtocol
-	// HTTP2 and IdleTimeout are those of the cluster that the hop's connection belongs to (Connect only).
+	// HTTP2 and IdleTimeout are the settings of the cluster that owns the hop's
+	// connection. They apply only to a Connect hop.
 	HTTP2       HTTP2Settings
 	IdleTimeout time.Duration
-	// MaxRequests per connection (Connect only); 0: no limit; 1: a connection per tunnel (double HBONE).
+	// MaxRequests limits the tunnels per connection of a Connect hop. Zero
+	// means no limit. Double HBONE uses 1, which gives each tunnel a dedicated
+	// connection.
 	MaxRequests uint32
 }
 
-// Connect is an HTTP/2 CONNECT; what comes after it runs inside the tunnel.
+// A ConnectRequest describes an HTTP/2 CONNECT request. The hops that follow it
+// run inside the tunnel.
 type ConnectRequest struct {
 	Authority string
 	Headers   []header.Field
 	UsePost   bool
-	// Told asks for what the answer says of the workload at the far end.
+	// WantsPeerInfo is true if the proxy should read the metadata of the remote
+	// workload from the CONNECT response.
 	WantsPeerInfo bool
-	// Cluster is the name of the cluster that the tunnel's connection belongs to, for logs and stats.
+	// Cluster is the name of the cluster that owns the tunnel's connection, for
+	// logs and stats.
 	Cluster string
 }
 
-// ProxyProtocol is the PROXY header to send first.
+// ProxyProtocol is the version of the PROXY protocol header to send at the
+// start of a connection.
 type ProxyProtocol uint8
 
-// The versions.
+// The PROXY protocol versions.
 const (
 	NoProxyProtocol ProxyProtocol = iota
 	ProxyV1
 	ProxyV2
 )
 
-// OriginalDst says how the tunnel's destination becomes an endpoint.
+// OriginalDst turns a tunnel's destination address into an endpoint.
 type OriginalDst struct {
-	// Hops builds the hops for a destination.
+	// Hops returns the hops that reach dst.
 	Hops func(dst netip.AddrPort) []Hop
-	// Display renders it.
+	// DisplayName returns dst as access logs print it.
 	DisplayName func(dst netip.AddrPort) string
 }
 
-// DNS is what a DNS cluster resolves.
+// DNS holds the names that a DNS cluster resolves, and its resolver settings.
 type DNS struct {
-	Names             []DNSName
-	RefreshRate       time.Duration // Envoy's default is 5 s; istiod sends 60 s
-	Jitter            time.Duration // a random time up to this one is added to each pause
-	Family            clusterv3.Cluster_DnsLookupFamily
-	RespectTTL        bool // an answer holds for its TTL, if it has one, rather than for RefreshRate
-	KeepLastAddresses bool // a name that is gone keeps the addresses that it had, as in Envoy's LOGICAL_DNS
+	Names       []DNSName
+	RefreshRate time.Duration // Envoy's default is 5 s; istiod sends 60 s
+	// Jitter is the maximum random time added to each refresh interval.
+	Jitter time.Duration
+	Family clusterv3.Cluster_DnsLookupFamily
+	// RespectTTL makes a DNS result valid for its TTL, if it has one, instead
+	// of RefreshRate.
+	RespectTTL bool
+	// KeepLastAddresses keeps the last addresses of a name that no longer
+	// resolves, as Envoy's LOGICAL_DNS does.
+	KeepLastAddresses bool
 }
 
-// Dynamic says how the name that a client asks for becomes an endpoint (DnsCacheConfig).
+// DynamicDNS specifies how a host name that a client requests becomes an
+// endpoint (Envoy's DnsCacheConfig).
 type DynamicDNS struct {
-	// Under is a wildcard such as "*.example.com": no other names are looked up. "": any.
+	// HostWildcard is a wildcard such as "*.example.com". Only names that match
+	// it are resolved. If it is empty, any name is resolved.
 	HostWildcard string
-	// Port is that of names which come without one.
+	// DefaultPort is used for names that have no port.
 	DefaultPort uint16
-	// Hops follow the dial.
+	// Hops lists the connection layers that follow the dial.
 	Hops   []Hop
 	Family clusterv3.Cluster_DnsLookupFamily
-	// An answer holds for its TTL, and at least for MinRefresh, Envoy's default being 5 s. Refresh, 60 s, is for answers without a TTL
-	// and for failures.
+	// A DNS result is valid for its TTL, but at least for MinRefresh (Envoy's
+	// default is 5 s). Refresh (60 s by default) applies to results without a
+	// TTL and to failures.
 	Refresh, MinRefresh time.Duration
-	Timeout             time.Duration // of a look-up; Envoy's default is 5 s
-	HostTTL             time.Duration // a name that nobody has asked for in this time is forgotten; Envoy's default is 5 min
-	MaxNames            int           // that are remembered; Envoy's default is 1024
-	MaxPendingRequests  int           // requests that wait for a look-up; Envoy's default is 1024
+	// Timeout limits one DNS lookup. Envoy's default is 5 s.
+	Timeout time.Duration
+	// HostTTL is how long an unused name stays in the cache. Envoy's default is
+	// 5 min.
+	HostTTL time.Duration
+	// MaxNames limits the number of cached names. Envoy's default is 1024.
+	MaxNames int
+	// MaxPendingRequests limits the requests that wait for a lookup. Envoy's
+	// default is 1024.
+	MaxPendingRequests int
 }
 
-// DNSName is an endpoint whose address is a name.
+// A DNSName is an endpoint whose address is a host name.
 type DNSName struct {
 	Host     string
 	Port     uint16
-	Template Endpoint // Hops holds what follows the dial
+	Template Endpoint // its Hops exclude the dial
 }
 
-// LB is the load-balancing policy.
+// LBConfig holds a cluster's load balancing policy and its parameters.
 type LBConfig struct {
 	Policy          LBPolicy
 	ChoiceCount     uint32  // LEAST_REQUEST; default 2
 	PanicThreshold  float64 // percent; Envoy's default is 50, istiod sends 0
 	MinRingSize     uint64
 	MaglevTableSize uint64
-	// LocalityWeighted: pick a locality by weight first.
+	// LocalityWeighted makes the load balancer first pick a locality by weight.
 	LocalityWeighted bool
-	// SlowStart is for LEAST_REQUEST, ROUND_ROBIN and ByLoad; nil: a new endpoint gets its full share at once.
+	// SlowStart applies to LeastRequest, RoundRobin and ClientSideWRR. If it is
+	// nil, a new endpoint receives its full weight immediately.
 	SlowStart *SlowStart
-	// Loads is set for ByLoad.
+	// LoadReports is non-nil if Policy is ClientSideWRR.
 	LoadReports *LoadReportConfig
 }
 
-// LoadReports says what weight an endpoint has by its load reports: requests per second / (how busy it is + ErrorPenalty × errors per
-// request). An endpoint without a weight has the median of the others.
+// LoadReportConfig specifies how an endpoint's load reports determine its
+// weight, which is
+//
+//	requests per second / (utilization + ErrorPenalty × errors per request)
+//
+// An endpoint without a weight is given the median of the other endpoints'
+// weights.
 type LoadReportConfig struct {
-	// Blackout is how long an endpoint has to have reported before its weight counts; Envoy's default is 10 s.
+	// Blackout is how long an endpoint must have sent reports before its weight
+	// is used. Envoy's default is 10 s.
 	Blackout time.Duration
-	// Expiration is the time without a report after which a weight counts no more; Envoy's default is 3 min.
+	// Expiration is how long a weight stays valid without a new report. Envoy's
+	// default is 3 min.
 	Expiration time.Duration
-	// Update is how often weights change, at least 100 ms; Envoy's default is 1 s.
+	// Update is the interval between weight updates, at least 100 ms. Envoy's
+	// default is 1 s.
 	Update time.Duration
-	// ErrorPenalty is 1 by Envoy's default; istiod sends 0 unless a DestinationRule says otherwise.
+	// ErrorPenalty is the factor applied to the error rate. Envoy's default is
+	// 1; istiod sends 0 unless a DestinationRule sets it.
 	ErrorPenalty float64
-	// Metrics are the fields of a report of which the highest says how busy it is, such as "named_metrics.queue".
-	// Without any, or when none of them is above 0, the application's own figure counts, else the processor's.
+	// Metrics names the fields of a load report, such as "named_metrics.queue",
+	// whose highest value is the endpoint's utilization. If none of them is
+	// above 0, the report's application utilization is used, or else its CPU
+	// utilization.
 	Metrics []string
 }
 
-// SlowStart lets the share of a new endpoint grow: its weight counts by max(MinWeight, (age/Window)^(1/Aggression)) until it is as
-// old as Window.
+// SlowStart gradually increases the traffic to a new endpoint. Until the
+// endpoint is as old as Window, its weight is multiplied by max(MinWeight,
+// (age/Window)^(1/Aggression)).
 type SlowStart struct {
 	Window     time.Duration
-	Aggression float64 // more than 0; Envoy's default is 1, linear
+	Aggression float64 // positive; Envoy's default is 1 (linear)
 	MinWeight  float64 // from 0 to 1; Envoy's default is 0.1
 }
 
-// LBPolicy is Cluster.lb_policy, or the extension in load_balancing_policy.
+// LBPolicy is the load balancing algorithm, from Cluster.lb_policy or from the
+// extension in load_balancing_policy.
 type LBPolicy uint8
 
-// The policies.
+// The load balancing policies.
 const (
 	LeastRequest LBPolicy = iota
 	RoundRobin
@@ -257,24 +330,29 @@ const (
 	RingHash
 	Maglev
 	ClusterProvided
-	// ByLoad is client_side_weighted_round_robin: endpoints in turn, by weights that their own load reports give them.
+	// ClientSideWRR is client_side_weighted_round_robin: round robin with
+	// weights derived from the endpoints' load reports.
 	ClientSideWRR
 )
 
-// CircuitBreakers is the default-priority threshold; 4294967295 means no limit, Envoy's default is 1024 (3 retries).
+// CircuitBreakers holds a cluster's thresholds for the default priority. The
+// value 4294967295 means no limit. Envoy's defaults are 3 for MaxRetries and
+// 1024 for the other limits.
 type CircuitBreakers struct {
 	MaxConnections, MaxPending, MaxRequests, MaxRetries uint32
-	// RetryBudget takes the place of MaxRetries when it is set.
+	// RetryBudget, if non-nil, replaces MaxRetries.
 	RetryBudget *RetryBudget
 }
 
-// RetryBudget bounds concurrent retries by the concurrent requests (CircuitBreakers.Thresholds.retry_budget).
+// A RetryBudget limits concurrent retries to a percentage of the concurrent
+// requests (CircuitBreakers.Thresholds.retry_budget).
 type RetryBudget struct {
 	Percent        float64 // Envoy's default is 20
 	MinConcurrency uint32  // Envoy's default is 3
 }
 
-// OutlierDetection is Cluster.outlier_detection with Envoy's defaults filled in.
+// OutlierDetection is Cluster.outlier_detection with Envoy's defaults filled
+// in.
 type OutlierDetection struct {
 	Consecutive5xx                uint32
 	EnforceConsecutive5xx         uint32 // percent
@@ -287,18 +365,30 @@ type OutlierDetection struct {
 	BaseEjectionTime              time.Duration
 	MaxEjectionTime               time.Duration
 	MaxEjectionPercent            uint32
-	LimitsUnresponsive            bool // max_ejection_percent is set: it bounds how many endpoints are avoided because they are silent, too
-	// Errors are the statuses of answers that count as errors; nil: those from 500 on.
+	// LimitsUnresponsive is true if max_ejection_percent is set explicitly. It
+	// then also limits how many endpoints are avoided for being unresponsive.
+	LimitsUnresponsive bool
+	// ErrorStatuses lists the response statuses that count as errors. If it is
+	// nil, all statuses from 500 up count.
 	ErrorStatuses []int
-	// FailurePercentage is nil unless endpoints are ejected for it.
+	// FailurePercentage is nil unless ejection by failure percentage is
+	// enabled.
 	FailurePercentage *FailurePercentage
 }
 
-// FailurePercentage ejects the endpoints of which too many answers in an interval were errors.
+// FailurePercentage configures the ejection of endpoints whose error percentage
+// in an interval is too high.
 type FailurePercentage struct {
-	Threshold    uint32 // percent of an endpoint's requests; Envoy's default is 85
-	MinRequests  uint32 // that an endpoint must have had in the interval; Envoy's default is 50
-	MinHosts     uint32 // that must have had so many; Envoy's default is 5
-	Enforce      uint32 // percent
-	EnforceLocal uint32 // percent; for failures to connect, with SplitLocalOrigin
+	// Threshold is a percentage of an endpoint's requests. Envoy's default is 85.
+	Threshold uint32
+	// MinRequests is the number of requests that an endpoint needs in the
+	// interval to be evaluated. Envoy's default is 50.
+	MinRequests uint32
+	// MinHosts is the number of endpoints that must reach MinRequests. Envoy's
+	// default is 5.
+	MinHosts uint32
+	Enforce  uint32 // percent
+	// EnforceLocal is the enforcement percentage for connection failures, used
+	// with SplitLocalOrigin.
+	EnforceLocal uint32
 }

@@ -17,24 +17,28 @@ import (
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 )
 
-// Program is one compiled configuration.
+// A Config is one immutable, compiled version of the xDS configuration.
 type Config struct {
-	// Version counts the Programs of this process, from 1.
+	// Version numbers the Configs of this process, starting at 1.
 	Version uint64
-	// Listeners are those with a socket address: the HBONE port.
+	// Listeners are the listeners that have a socket address, which for a
+	// waypoint is the HBONE port.
 	Listeners []*Listener
-	// Dispatches are the internal listeners that pick chains, by name, so that an open tunnel finds its chain again.
+	// InternalListeners holds, by name, the internal listeners that select
+	// filter chains. An open tunnel uses it to find its chain again after a
+	// push.
 	InternalListeners map[string]*InternalListener
-	// Clusters are all clusters, those that have no endpoints yet included.
+	// Clusters holds all clusters by name, including those that have no
+	// endpoints yet.
 	Clusters map[string]*Cluster
-	// Warming holds the chains that wait for an extension config, a route
-	// configuration or a Wasm module. Each maps to its previous version, or to nil
-	// if it has no usable one. See [Program.Serving].
+	// WarmingChains holds the chains that wait for an extension config, a route
+	// configuration or a Wasm module. Each maps to its previous version, or to
+	// nil if it has no usable one. See [Config.ServingChain].
 	WarmingChains map[*Chain]*Chain
 }
 
-// Serving returns the chain that serves the traffic of c: the previous version
-// while c is warming, and c itself otherwise. c may be nil.
+// ServingChain returns the chain that serves the traffic of c: the previous
+// version while c is warming, and c itself otherwise. c may be nil.
 func (p *Config) ServingChain(c *Chain) *Chain {
 	if previous := p.WarmingChains[c]; previous != nil {
 		return previous
@@ -42,176 +46,220 @@ func (p *Config) ServingChain(c *Chain) *Chain {
 	return c
 }
 
-// Await is something that a chain needs, and that has not come.
+// A PendingResource is a resource that a filter chain needs and that has not
+// arrived yet.
 type PendingResource struct {
 	Name string
-	// Slow: it takes seconds when all is well, as a module does that is fetched and compiled. istiod sends the others in milliseconds.
+	// Slow is true if the resource normally takes seconds to arrive, like a
+	// Wasm module that is fetched and compiled. Other resources arrive from
+	// istiod within milliseconds.
 	Slow bool
 }
 
-// Listener is a port that is bound (connect_terminate).
+// A Listener is a listener that binds a port (connect_terminate).
 type Listener struct {
 	Name      string
 	Addresses []netip.AddrPort
 	Chain     *Chain
-	// TLS is the downstream context; nil means plaintext, which an HBONE listener never is.
+	// TLS is the downstream TLS context. Nil means plaintext, which an HBONE
+	// listener never uses.
 	TLS *ServerTLS
-	// Refused says why the listener serves nobody.
+	// ConfigErr, if non-nil, is the reason why the listener fails closed.
 	ConfigErr error
 }
 
-// Dispatch is an internal listener (main_internal): it picks the chain for a tunnel.
+// An InternalListener selects the filter chain for a tunnel. istiod names this
+// listener main_internal.
 type InternalListener struct {
 	Name string
-	// OriginalDst: listener filter original_dst is there, so the tunnel's authority becomes its local address.
+	// RestoresOriginalDst is true if the original_dst listener filter is
+	// present, so that the tunnel's authority becomes its local address.
 	RestoresOriginalDst bool
-	// Authorities is tried first when it is not nil: CONNECT authority "host:port" (multi-network).
+	// Authorities, if non-nil, is tried first. Its keys are CONNECT authorities
+	// in the form "host:port", as used in multi-network meshes.
 	Authorities map[string]*PortMatch
-	// Ranges is matched by longest prefix; the first listed wins among equals. See [Dispatch.Lookup].
+	// Addresses is matched against the tunnel's local address by longest
+	// prefix. See [InternalListener.Lookup].
 	Addresses *AddressTable
-	// Else is for tunnels that neither table knows: on_no_match of the outermost matcher, default_filter_chain, or the one
-	// chain of a listener that does not match. nil: they are closed (NR).
+	// DefaultMatch is used for tunnels that match neither Authorities nor
+	// Addresses. It is compiled from on_no_match of the outermost matcher, from
+	// default_filter_chain, or from the only chain of a listener without a
+	// matcher. If it is nil, such tunnels are closed with response flag NR.
 	DefaultMatch *PortMatch
-	// HTTPInspector: the listener filter is there; ports in HTTPInspectorDisabled are not sniffed.
+	// HTTPInspector is true if the http_inspector listener filter is present.
+	// Ports in HTTPInspectorDisabled are not inspected.
 	HTTPInspector         bool
 	HTTPInspectorDisabled PortSet
-	// TLSInspector likewise; it finds the requested server name.
+	// TLSInspector is true if the tls_inspector listener filter, which reads
+	// the requested server name, is present. Ports in TLSInspectorDisabled are
+	// not inspected.
 	TLSInspector         bool
 	TLSInspectorDisabled PortSet
-	// InspectTimeout bounds the wait for the first bytes. xDS: listener_filters_timeout; Envoy's default is 15 s.
+	// InspectTimeout limits the wait for a connection's first bytes
+	// (listener_filters_timeout). Envoy's default is 15 s.
 	InspectTimeout time.Duration
-	// ContinueOnTimeout: a connection whose inspection timed out goes on as one of an unknown protocol, instead of being closed.
+	// If ContinueOnTimeout is true, a connection whose inspection times out is
+	// treated as an unknown protocol instead of being closed.
 	ContinueOnTimeout bool
 	// BufferLimit is per_connection_buffer_limit_bytes, or 0 if it is not set.
 	BufferLimit int
-	// Logs get a record for each tunnel that finds no chain (flag NR).
+	// AccessLogs receive a record, with response flag NR, for each tunnel that
+	// matches no chain.
 	AccessLogs []filter.AccessLog
 	ConfigErr  error
 }
 
-// Chain is a filter chain.
+// A Chain is a compiled filter chain.
 type Chain struct {
 	Name string
-	// Network filters before the terminal one, in order.
+	// NetworkFilters lists, in order, the network filters that precede the
+	// terminal filter.
 	NetworkFilters []filter.Network
 	// NetworkPlan describes the network filters for a recheck after a push.
 	NetworkPlan *recheck.Plan
-	// ReadsServerName: one of them decides by the name in the client's TLS hello.
+	// ReadsServerName is true if a network filter uses the server name from the
+	// client's TLS ClientHello.
 	ReadsServerName bool
-	// One of HTTP and TCP is set, unless Refused is.
+	// Exactly one of HTTP and TCP is set, unless ConfigErr is non-nil and the
+	// chain fails closed.
 	HTTP      *HTTPManager
 	TCP       *TCPProxy
 	ConfigErr error
-	// History is a cache that requests update atomically. It is the only field that
-	// changes after compilation.
+	// History is a cache that requests update atomically. It is the only field
+	// that changes after compilation.
 	History history.Handle
 }
 
-// HTTP is an http_connection_manager.
+// An HTTPManager is a compiled http_connection_manager.
 type HTTPManager struct {
 	StatPrefix string
-	// Codec of the downstream: AUTO looks for the HTTP/2 preface.
+	// Codec is the downstream codec. AUTO detects HTTP/2 by its connection
+	// preface.
 	Codec hcmv3.HttpConnectionManager_CodecType
 
-	// ServerName with ServerHeader says what the Server header of a response becomes.
+	// ServerName and ServerHeader determine the Server header of responses.
 	ServerName   string
 	ServerHeader hcmv3.HttpConnectionManager_ServerHeaderTransformation
 
-	NormalizePath  bool
-	MergeSlashes   bool
-	EscapedSlashes hcmv3.HttpConnectionManager_PathWithEscapedSlashesAction // what becomes of %2F and %5C in a path
+	NormalizePath bool
+	MergeSlashes  bool
+	// EscapedSlashes specifies how %2F and %5C in a path are handled.
+	EscapedSlashes hcmv3.HttpConnectionManager_PathWithEscapedSlashesAction
 
-	// Pages are for answers of the proxy's own; nil: they have their usual text.
+	// LocalReplies customizes local replies. If it is nil, they have their
+	// default body.
 	LocalReplies *localreply.Rewriter
 
-	// These make the authority another one before filters and routes see it. The matching port is the one that the client has dialled.
+	// StripAnyPort, StripMatchingPort and StripHostDot modify the authority
+	// before filters and routes see it. The matching port is the port that the
+	// client dialed.
 	StripAnyPort, StripMatchingPort, StripHostDot bool
 
-	// AddressDetectors find the client's address in place of UseRemoteAddress and
-	// XFFTrustedHops (original_ip_detection_extensions). They are tried in order.
+	// AddressDetectors find the client's address in place of UseRemoteAddress
+	// and XFFTrustedHops (original_ip_detection_extensions). They are tried in
+	// order.
 	AddressDetectors []AddressDetector
-	// IgnoredUpgrades matches the Upgrade protocols that are removed from HTTP/1.1
-	// requests (ignore_http_11_upgrade). It is nil if there are none.
+	// IgnoredUpgrades matches the Upgrade protocols that are removed from
+	// HTTP/1.1 requests (ignore_http_11_upgrade). It is nil if there are none.
 	IgnoredUpgrades *route.NameMatcher
 	// RejectAbsoluteURL is true if allow_absolute_url is false.
 	RejectAbsoluteURL bool
 
-	UseRemoteAddress     bool
-	XFFTrustedHops       uint32
-	ClientCert           hcmv3.HttpConnectionManager_ForwardClientCertDetails // what becomes of x-forwarded-client-cert
-	GenerateRequestID    bool
-	PreserveRequestID    bool // an external client's x-request-id is kept
-	ReturnRequestID      bool // answers have the request's x-request-id
+	UseRemoteAddress bool
+	XFFTrustedHops   uint32
+	// ClientCert specifies how x-forwarded-client-cert is handled.
+	ClientCert        hcmv3.HttpConnectionManager_ForwardClientCertDetails
+	GenerateRequestID bool
+	// PreserveRequestID keeps the x-request-id of an external client.
+	PreserveRequestID bool
+	// ReturnRequestID copies the request's x-request-id to the response.
+	ReturnRequestID      bool
 	SkipXFFAppend        bool
 	AppendXForwardedPort bool
 	Proxy100Continue     bool
 	AcceptHTTP10         bool
-	SuppressEnvoyHeaders bool // router: suppress_envoy_headers
-	// StrictHeaders are x-envoy-… request headers, in lower case, that must have a value that makes sense (router: strict_check_headers).
-	StrictHeaders         []string
-	RejectUnderscores     bool // headers_with_underscores_action REJECT_REQUEST
-	DropUnderscores       bool // … DROP_HEADER
-	MaxRequestHeaderBytes int  // 60 KiB unless max_request_headers_kb says otherwise
-	MaxRequestHeaders     int  // 100 unless max_headers_count says otherwise
+	SuppressEnvoyHeaders bool // the router's suppress_envoy_headers
+	// StrictHeaders lists the lower-case x-envoy-* request headers whose values
+	// must be valid (the router's strict_check_headers).
+	StrictHeaders []string
+	// RejectUnderscores is true if headers_with_underscores_action is
+	// REJECT_REQUEST.
+	RejectUnderscores bool
+	// DropUnderscores is true if headers_with_underscores_action is
+	// DROP_HEADER.
+	DropUnderscores       bool
+	MaxRequestHeaderBytes int // max_request_headers_kb; default 60 KiB
+	MaxRequestHeaders     int // max_headers_count; default 100
 
-	// HeaderCase is how the names of fields are written in HTTP/1.1 (header_key_format).
+	// HeaderCase specifies the casing of header names in HTTP/1.1
+	// (header_key_format).
 	HeaderCase header.CaseFormat
 
-	// Upgrades are the tokens that may be asked for, lower-case ("websocket", "connect").
+	// Upgrades lists the allowed upgrade types in lower case, such as
+	// "websocket" and "connect".
 	Upgrades []string
 
-	StreamIdleTimeout     time.Duration // 0: none
+	StreamIdleTimeout     time.Duration // 0 means no timeout
 	RequestTimeout        time.Duration
 	RequestHeadersTimeout time.Duration
-	IdleTimeout           time.Duration // of a connection without requests; Envoy's default is 1 h
-	MaxStreamDuration     time.Duration
-	DrainTimeout          time.Duration // between the two GOAWAYs; Envoy's default is 5 s
+	// IdleTimeout closes a connection that has no requests. Envoy's default is
+	// 1 h.
+	IdleTimeout       time.Duration
+	MaxStreamDuration time.Duration
+	// DrainTimeout is the time between the two GOAWAY frames. Envoy's default
+	// is 5 s.
+	DrainTimeout time.Duration
 
-	// Life is that of a connection that clients make.
+	// Lifetime limits the age and request count of downstream connections.
 	Lifetime ConnectionLifetime
 
 	HTTP2 HTTP2Settings
 
-	// Filters in the order of the config, without the router.
+	// Filters lists the HTTP filters in configuration order, without the
+	// router.
 	Filters []Filter
-	// Plan describes the filters for a recheck after a push.
+	// RecheckPlan describes the filters for a recheck after a push.
 	RecheckPlan *recheck.Plan
 
 	Routes     *route.Config
 	AccessLogs []filter.AccessLog
-	LogDetails telemetry.Details // by the logs
-	Tracer     *tracing.Tracer   // nil: no tracing
+	LogDetails telemetry.Details // details that AccessLogs need
+	Tracer     *tracing.Tracer   // nil if tracing is disabled
 }
 
 // An AddressDetector reads the client's address from a request header.
 type AddressDetector struct {
-	// Header is the lower-case name of a header that contains only the address. If
-	// it is empty, the detector reads X-Forwarded-For.
+	// Header is the lower-case name of a header that contains only the address.
+	// If it is empty, the detector reads X-Forwarded-For.
 	Header string
-	// RejectStatus is the status for a request without a valid Header. If it is 0,
-	// the next detector is tried.
+	// RejectStatus is the status for a request without a valid Header. If it is
+	// 0, the next detector is tried.
 	RejectStatus int
 
-	// TrustedHops is the number of X-Forwarded-For entries to skip from the right.
+	// TrustedHops is the number of X-Forwarded-For entries to skip from the
+	// right.
 	TrustedHops int
-	// TrustedRanges replaces TrustedHops if it is not empty. The peer must be in one
-	// of the ranges, and the client is the last entry that is not.
+	// TrustedRanges replaces TrustedHops if it is not empty. The peer must be
+	// in one of the ranges, and the client is the last entry that is not.
 	TrustedRanges []netip.Prefix
 	// AppendPeer adds the peer's address to X-Forwarded-For.
 	AppendPeer bool
 }
 
-// Filter is a filter with what else it does, nil where it does nothing: looked up once instead of for each request.
+// A Filter is an HTTP filter together with the optional interfaces that it
+// implements, so that the type assertions run once instead of for each request.
+// Responder and Finisher are nil if the filter does not implement them.
 type Filter struct {
 	filter.HTTP
 	Responder filter.Responder
 	Finisher  filter.Finisher
-	// Stage is true if the filter is a guard or transformer of [HTTP.Plan]. The
-	// request's attributes are saved after it has run.
+	// IsRecheckStage is true if the filter is a guard or transformer of
+	// [HTTPManager.RecheckPlan]. The request's attributes are saved after it
+	// has run.
 	IsRecheckStage bool
 }
 
-// NewFilter looks at what a filter does.
+// NewFilter returns a Filter for f with its optional interfaces resolved.
 func NewFilter(f filter.HTTP) Filter {
 	out := Filter{HTTP: f}
 	out.Responder, _ = f.(filter.Responder)
@@ -219,41 +267,48 @@ func NewFilter(f filter.HTTP) Filter {
 	return out
 }
 
-// TCP is a tcp_proxy.
+// A TCPProxy is a compiled tcp_proxy filter.
 type TCPProxy struct {
-	// Clusters has one entry with any weight, or several that share connections by weight.
+	// Clusters has either one entry, whose weight is irrelevant, or several
+	// entries that split connections by weight.
 	Clusters    []WeightedCluster
 	TotalWeight uint32
-	// IdleTimeout closes a session on which nothing moved either way; 0: none. Envoy's default is 1 h.
+	// IdleTimeout closes a session that has transferred no data in either
+	// direction. Zero means no timeout. Envoy's default is 1 h.
 	IdleTimeout time.Duration
-	// MaxDuration bounds a session; 0: none.
+	// MaxDuration limits the duration of a session. Zero means no limit.
 	MaxDuration  time.Duration
 	HashSourceIP bool
-	// NamePort is dialled where the client's TLS hello names the endpoint (sni_dynamic_forward_proxy); 0: none does.
+	// SNIPort is the port to dial when the server name in the client's TLS
+	// ClientHello selects the endpoint (sni_dynamic_forward_proxy). It is 0 if
+	// that filter is absent.
 	SNIPort uint16
-	// ConnectAttempts is how often a connection is tried, each time with an endpoint picked anew (max_connect_attempts).
+	// ConnectAttempts is the maximum number of connection attempts
+	// (max_connect_attempts). Each attempt picks an endpoint again.
 	ConnectAttempts int
-	// Tunnel is the request that opens each session if the cluster's endpoints are
-	// forward proxies (tunneling_config). It is nil otherwise.
+	// Tunnel is the request that opens each session if the cluster's endpoints
+	// are forward proxies (tunneling_config). It is nil otherwise.
 	Tunnel     *ConnectRequest
 	AccessLogs []filter.AccessLog
-	LogDetails telemetry.Details // by the logs
+	LogDetails telemetry.Details // details that AccessLogs need
 }
 
-// WeightedCluster names one of several destinations.
+// A WeightedCluster is one destination cluster of a [TCPProxy].
 type WeightedCluster struct {
 	Name   string
 	Weight uint32
 }
 
-// ServerTLS is a DownstreamTlsContext.
+// ServerTLS is a compiled DownstreamTlsContext.
 type ServerTLS struct {
-	// Key is equal for contexts with equal content: it is made of the message's bytes.
+	// Key is derived from the serialized context, so contexts with equal
+	// content have equal keys.
 	Key     string
 	Context *tlsv3.DownstreamTlsContext
 }
 
-// ClientTLS is an UpstreamTlsContext. Connections are pooled by Key, so that a push which changes nothing keeps them.
+// ClientTLS is a compiled UpstreamTlsContext. Connections are pooled by Key, so
+// they survive a push that does not change the context.
 type ClientTLS struct {
 	Key     string
 	Context *tlsv3.UpstreamTlsContext

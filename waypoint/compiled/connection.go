@@ -7,7 +7,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 )
 
-// HTTP2 holds what http2_protocol_options sets; zero means the engine's default.
+// HTTP2Settings holds the values of http2_protocol_options. A zero field
+// selects the default of package h2.
 type HTTP2Settings struct {
 	MaxConcurrentStreams    uint32
 	InitialStreamWindow     uint32
@@ -17,35 +18,44 @@ type HTTP2Settings struct {
 	KeepaliveTimeout        time.Duration
 }
 
-// Set puts into a connection's options what holds on either side of it.
+// ApplyTo copies into o the settings that apply to both client and server
+// connections: the flow control windows and the keepalive.
 func (p *HTTP2Settings) ApplyTo(o *h2.Options) {
 	o.InitialWindow, o.ConnWindow = p.InitialStreamWindow, p.InitialConnectionWindow
 	o.KeepaliveInterval, o.KeepaliveTimeout = p.KeepaliveInterval, p.KeepaliveTimeout
 }
 
-// HTTP2Options returns o with what the connection manager says of its clients' connections. life is for limits that it does not set.
+// HTTP2Options returns o with the connection manager's settings for downstream
+// connections applied. The lifetime fallback is used if the manager sets no
+// lifetime limits.
 func (h *HTTPManager) HTTP2Options(o h2.Options, fallback ConnectionLifetime) h2.Options {
 	h.HTTP2.ApplyTo(&o)
 	o.MaxConcurrentStreams = h.HTTP2.MaxConcurrentStreams
 	o.MaxHeaderListSize, o.Limits.MaxHeaderFields = uint32(h.MaxRequestHeaderBytes),
-		h.MaxRequestHeaders //nolint:gosec // at most 8 MiB
+		h.MaxRequestHeaders // at most 8 MiB
 	o.IdleTimeout = h.IdleTimeout
 	o.MaxAge, o.MaxStreams = h.Lifetime.OrDefault(fallback).JitteredLimits()
 	return o
 }
 
-// ConnectionLife says when a client's connection has served for long enough. It then ends in order: the client learns of it, opens
-// another one, which may lead to another replica, and what is under way finishes. Zero fields set no limit.
+// ConnectionLifetime limits how long a downstream connection is used. When a
+// limit is reached, the connection is drained: in-flight requests complete, and
+// the client is notified and opens a new connection, possibly to another
+// replica. A zero field means no limit.
 type ConnectionLifetime struct {
 	Duration time.Duration
-	// Jitter is a percentage by which each connection's limits are extended at random, so that connections that began together do
-	// not end together. Envoy extends the duration only; for HTTP/2 it calls the number of requests approximate.
+	// Jitter is the maximum percentage by which each connection's limits are
+	// randomly extended, so that connections opened together do not close
+	// together. Envoy extends only the duration, and documents the HTTP/2
+	// request limit as approximate.
 	Jitter float64
-	// Requests is how many requests a connection carries: CONNECTs on the HBONE port.
+	// MaxRequests limits the requests per connection. On the HBONE port, these
+	// are CONNECT requests.
 	MaxRequests uint32
 }
 
-// Or fills the limits that are not set from other. A limit goes with the jitter of its source.
+// OrDefault returns l if it sets any limit, and other if it does not. The two
+// are never mixed, so a limit always keeps the jitter configured with it.
 func (l ConnectionLifetime) OrDefault(other ConnectionLifetime) ConnectionLifetime {
 	if l.Duration == 0 && l.MaxRequests == 0 {
 		return other
@@ -53,11 +63,12 @@ func (l ConnectionLifetime) OrDefault(other ConnectionLifetime) ConnectionLifeti
 	return l
 }
 
-// Draw returns the limits of one connection.
+// JitteredLimits returns the maximum duration and request count for one
+// connection, both extended by the same random jitter.
 func (l ConnectionLifetime) JitteredLimits() (time.Duration, uint32) {
 	if l.Jitter <= 0 {
 		return l.Duration, l.MaxRequests
 	}
-	factor := 1 + rand.Float64()*l.Jitter/100 //nolint:gosec // nothing secret hangs on it
+	factor := 1 + rand.Float64()*l.Jitter/100 // not security sensitive
 	return time.Duration(float64(l.Duration) * factor), uint32(min(float64(l.MaxRequests)*factor, 1<<32-1))
 }

@@ -1,20 +1,25 @@
-// Package program holds what package config makes of istiod's xDS: one immutable Program that says, without a name to look up,
-// what becomes of a byte that arrives.
+// Package compiled defines [Config], the immutable configuration that package
+// config compiles from istiod's xDS resources and that the data path reads.
 //
-// Envoy's waypoint config is a graph of listeners that lead to one another by name: connect_terminate (the HBONE port) has a
-// route to cluster main_internal, whose endpoint is the internal listener main_internal, whose chains have routes to clusters
-// whose endpoints are the internal listener connect_originate, whose tcp_proxy leads to cluster connect_originate. The Program
-// is that graph with its names followed:
+// Envoy's waypoint configuration is a graph of listeners that refer to one
+// another by name. The listener connect_terminate (the HBONE port) routes to
+// the cluster main_internal, whose endpoint is the internal listener
+// main_internal. That listener's filter chains route to clusters whose
+// endpoints are the internal listener connect_originate, whose tcp_proxy
+// forwards to the cluster connect_originate. A Config is the same graph with
+// the names resolved:
 //
-//	Listener ── TLS, HTTP/2 ──► HTTP (the CONNECT manager) ── route ──► Cluster ── endpoint ──► Dispatch
-//	Dispatch ── address, port, sniffed protocol ──► Chain ──► HTTP or TCP ── route ──► Cluster ── endpoint ──► []Hop
+//	Listener (TLS, HTTP/2) -> HTTPManager (CONNECT) -> route -> Cluster -> InternalListener
+//	InternalListener (address, port, protocol) -> Chain -> HTTPManager or TCPProxy -> Cluster -> []Hop
 //
-// Lifetime: a Program is never changed after config.Compile returned it. Readers load the current one from an atomic pointer;
-// parts of it are shared with the Programs before and after it. What changes while requests flow (load-balancer state, pools,
-// health) lives in package cluster, under the cluster's name, and so outlives a push.
+// A Config is never modified after the compiler returns it. Readers load the
+// active Config from an atomic pointer, and consecutive Configs share their
+// unchanged parts. State that changes while requests flow (load balancer state,
+// connection pools, health) is kept in package cluster under the cluster's
+// name, so it outlives a push.
 //
-// Fail closed: a part that could not be compiled, or that holds a field which may not be passed over, is there with Refused set.
-// Whoever meets it answers 500 (HTTP) or closes (TCP), and logs the reason.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// A part that could not be compiled, or that sets a field that is unsafe to
+// ignore, is present with its ConfigErr field set. The proxy fails closed for
+// such a part: it responds with 500 (HTTP) or closes the connection (TCP), and
+// logs the reason.
 package compiled

@@ -2,11 +2,15 @@ package compiled
 
 import "strings"
 
-// Identities are names of workloads as AuthorizationPolicy has them in principals: "cluster.local/ns/ingress/sa/gateway", with a "*" for
-// the beginning or the end, or alone. nil are all, also who has no name.
+// IdentityPatterns is a list of workload identities in the syntax of
+// AuthorizationPolicy principals, such as
+// "cluster.local/ns/ingress/sa/gateway". A pattern may begin or end with "*",
+// or be just "*". A nil list matches every client, including clients without an
+// identity.
 type IdentityPatterns []string
 
-// Include tells whether an identity, spiffe:// and a name, is one of them. It does not allocate.
+// Matches reports whether identity, a URI that starts with spiffe://, matches
+// one of the patterns. It does not allocate.
 func (ids IdentityPatterns) Matches(identity string) bool {
 	if ids == nil {
 		return true

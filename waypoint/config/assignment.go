@@ -14,10 +14,12 @@ import (
 	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
 )
 
-// A service with 10,000 endpoints has an assignment of 3 MB, which comes again as a whole when one of them changes. So a large assignment is taken apart,
-// and only the endpoints that are not known are decoded.
+// The assignment of a Service with 10,000 endpoints is 3 MB, and istiod resends
+// all of it when one endpoint changes. A large assignment is therefore split
+// into serialized endpoints, and only new endpoints are decoded.
 
-// largeAssignment is the size from which on that pays: some 25 endpoints. A test raises it, to compare the two ways.
+// largeAssignmentBytes is the size from which splitting an assignment pays off,
+// about 25 endpoints. A test raises it to compare the two code paths.
 var largeAssignmentBytes = 8 << 10
 
 var (
@@ -27,17 +29,19 @@ var (
 	lbEndpointDescriptor = (&endpointv3.LbEndpoint{}).ProtoReflect().Descriptor()
 )
 
-// assignment is a ClusterLoadAssignment of which each locality has an empty endpoint instead of its own.
+// A lazyAssignment is a ClusterLoadAssignment whose endpoints have not been
+// decoded. In the embedded message, each locality that has endpoints holds one
+// empty placeholder instead.
 type lazyAssignment struct {
 	*endpointv3.ClusterLoadAssignment
 	endpoints []rawEndpoint
 }
 
-// serialised is an endpoint as it came.
+// A rawEndpoint is a serialized LbEndpoint of a [lazyAssignment].
 type rawEndpoint struct {
 	raw           []byte
 	localityIndex int
-	digest        digest // of the endpoint, and of what its locality says of it
+	digest        digest // covers the endpoint and its locality
 }
 
 func splitAssignment(raw []byte) (*lazyAssignment, error) {
@@ -59,7 +63,8 @@ func splitAssignment(raw []byte) (*lazyAssignment, error) {
 		localities = append(localities, loc)
 		for i := range a.endpoints[first:] {
 			ep := &a.endpoints[first+i]
-			metadata, others, err := splitter.split(ep.raw, metadataField) // nothing else has maps
+			// Only metadata contains maps.
+			metadata, others, err := splitter.split(ep.raw, metadataField)
 			inner = cmp.Or(inner, err)
 			digestInput = appendWithSortedMaps(append(append(digestInput[:0], rest...), others...), metadata,
 				lbEndpointDescriptor)
@@ -72,14 +77,16 @@ func splitAssignment(raw []byte) (*lazyAssignment, error) {
 	return a, err
 }
 
-// appendSorted appends a message to out with the entries of its maps in order: istiod writes them in any, and in another one each time.
+// appendWithSortedMaps appends the serialized message raw, of type m, to out
+// with the entries of its maps sorted. istiod serializes map entries in a
+// different order each time.
 func appendWithSortedMaps(out, raw []byte, m protoreflect.MessageDescriptor) []byte {
-	var entries [][2]int // of the map that is being written, by their places in out
+	var entries [][2]int // spans in out of the current map's entries
 	var mapField protowire.Number
 	for len(raw) > 0 {
 		number, kind, tag := protowire.ConsumeTag(raw)
 		length := protowire.ConsumeFieldValue(number, kind, raw[max(tag, 0):])
-		if tag < 0 || length < 0 { // not valid, as whoever decodes it will say
+		if tag < 0 || length < 0 { // malformed; the decoder reports it
 			return append(out, raw...)
 		}
 		field := raw[:tag+length]
@@ -107,7 +114,7 @@ func appendWithSortedMaps(out, raw []byte, m protoreflect.MessageDescriptor) []b
 	return out
 }
 
-// sortParts puts parts of b, which stand one after the other, in order.
+// sortSpans sorts the adjacent byte ranges of b that parts lists, in place.
 func sortSpans(b []byte, parts [][2]int) {
 	from := parts[0][0]
 	var memory [1024]byte
@@ -120,8 +127,9 @@ func sortSpans(b []byte, parts [][2]int) {
 	}
 }
 
-// takeAssignment returns a large assignment apart, from a Checker or anew. It is for the compiler, and only the first call is cheap, as that of
-// [Resource.take].
+// takeAssignment returns the resource as a [lazyAssignment] for the compiler.
+// The first call takes over the one that a Checker produced, if any. Later
+// calls split the resource again, as with [Resource.takeListener].
 func (r Resource) takeAssignment() (*lazyAssignment, error) {
 	if r.splitAssignment != nil && r.splitAssignment.endpoints != nil {
 		a := *r.splitAssignment
@@ -131,14 +139,17 @@ func (r Resource) takeAssignment() (*lazyAssignment, error) {
 	return splitAssignment(r.Raw)
 }
 
-// assignment checks the endpoints of a service, and returns a large one apart.
+// checkAssignment validates the ClusterLoadAssignment in raw and records
+// problems in v. If the assignment is large and valid, checkAssignment returns
+// it in split form.
 func (c *Checker) checkAssignment(v *validator, name string, raw []byte) (*lazyAssignment, error) {
 	if len(raw) >= largeAssignmentBytes {
 		if a, err := splitAssignment(raw); err == nil && c.isValidAssignment(name, a) {
 			return a, nil
 		}
 	}
-	return nil, c.checkMessage(v, TypeEndpoint, name, raw) // as it is, with the words for what is wrong
+	// Validate the whole message to get precise error messages.
+	return nil, c.checkMessage(v, TypeEndpoint, name, raw)
 }
 
 func (c *Checker) isValidAssignment(name string, a *lazyAssignment) bool {
@@ -163,14 +174,18 @@ func (c *Checker) isValidAssignment(name string, a *lazyAssignment) bool {
 	return len(v.errs) == 0
 }
 
-// madeEndpoint is what came of an endpoint of a large assignment.
+// A compiledEndpoint is the cached result of compiling one endpoint of a large
+// assignment.
 type compiledEndpoint struct {
-	result *compiled.Endpoint // nil: there was one with its address before it
+	result *compiled.Endpoint // nil if an earlier endpoint has the same address
 	usage  *fieldUsage
 }
 
-// largeEndpoints fills out with the endpoints of a large assignment, as [clusterBase.endpoints] does with those of others. It takes from the last assignment
-// what was made with the same cluster and leads through the same internal listeners, and returns the census of all.
+// compileLargeAssignment fills out with the endpoints of a, as
+// [clusterBase.compileEndpoints] does for a small assignment. It reuses the
+// endpoints of the previous assignment if the cluster and the internal
+// listeners they refer to are unchanged. It returns the field usage of the
+// whole assignment.
 func (g *resourceGraph) compileLargeAssignment(
 	c *compiledCluster, out *compiled.Cluster, a *lazyAssignment, from *inputReader,
 ) (*fieldUsage, error) {

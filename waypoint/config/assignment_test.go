@@ -17,7 +17,8 @@ import (
 	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
 )
 
-// crowd is the assignment of the sample's service, with n endpoints in two localities.
+// newLargeAssignment returns the assignment of the sample Service with n
+// endpoints in two localities.
 func newLargeAssignment(tb testing.TB, n int) *endpointv3.ClusterLoadAssignment {
 	tb.Helper()
 	cla := &endpointv3.ClusterLoadAssignment{}
@@ -55,7 +56,9 @@ func marshalResource(tb testing.TB, m proto.Message) Resource {
 	return Resource{Raw: raw}
 }
 
-// A push about a large service makes the endpoints anew that have changed, whatever their order, and the outcome is that of a waypoint that starts with it.
+// TestLargeAssignmentRecompilesOnlyChangedEndpoints verifies that a push
+// recompiles only the endpoints that changed, in any order, and that the result
+// equals that of a new compiler.
 func TestLargeAssignmentRecompilesOnlyChangedEndpoints(t *testing.T) {
 	for _, push := range []struct {
 		name       string
@@ -111,7 +114,7 @@ func TestLargeAssignmentRecompilesOnlyChangedEndpoints(t *testing.T) {
 			t.Errorf("%s: %d endpoints are made anew, want %d", push.name, recompiled, push.recompiled)
 		}
 		large := largeAssignmentBytes
-		largeAssignmentBytes = len(r.Raw) + 1 // it is not taken apart
+		largeAssignmentBytes = len(r.Raw) + 1 // disables splitting
 		want, wantReport := New(fakeOptions()).Compile(res)
 		largeAssignmentBytes = large
 		if dumpConfig(now) != dumpConfig(want) {
@@ -125,7 +128,8 @@ func TestLargeAssignmentRecompilesOnlyChangedEndpoints(t *testing.T) {
 	}
 }
 
-// Endpoints that are made already know the way that they were made with. When that changes, they are made anew.
+// TestLargeAssignmentRecompilesOnForwarderChange verifies that cached endpoints
+// are recompiled when the tunnel forwarder that produced their hops changes.
 func TestLargeAssignmentRecompilesOnForwarderChange(t *testing.T) {
 	res := loadSamples(t)
 	res.Endpoints[hello5000] = marshalResource(t, newLargeAssignment(t, 1000))
@@ -141,7 +145,8 @@ func TestLargeAssignmentRecompilesOnForwarderChange(t *testing.T) {
 	}
 }
 
-// What is wrong with one of many endpoints is said as of few.
+// TestLargeAssignmentReportsInvalidEndpoint verifies that an invalid endpoint
+// in a large assignment is reported with the same field path as in a small one.
 func TestLargeAssignmentReportsInvalidEndpoint(t *testing.T) {
 	cla := newLargeAssignment(t, 1000)
 	cla.Endpoints[1].LbEndpoints[4].HostIdentifier = &endpointv3.LbEndpoint_Endpoint{
@@ -153,7 +158,7 @@ func TestLargeAssignmentReportsInvalidEndpoint(t *testing.T) {
 			}}},
 	}
 	check := NewChecker()
-	for range 2 { // the good ones are known the second time
+	for range 2 { // the second run hits the cache
 		problems := check.checkRaw(TypeEndpoint, hello5000, marshalResource(t, cla).Raw)
 		if len(problems) != 1 ||
 			!strings.HasPrefix(problems[0].Field, "endpoints[1].lb_endpoints[4].endpoint.address") {
@@ -162,7 +167,8 @@ func TestLargeAssignmentReportsInvalidEndpoint(t *testing.T) {
 	}
 }
 
-// One endpoint of a large service changes.
+// BenchmarkLargeAssignmentUpdate measures a push that changes one endpoint of a
+// large Service.
 func BenchmarkLargeAssignmentUpdate(b *testing.B) {
 	for _, n := range []int{100, 1000, 10000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {

@@ -18,7 +18,8 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
-// mesh makes n services out of the sample's: each has one HTTP port, a chain, a cluster and two endpoints.
+// generateMesh returns resources for n copies of the sample Service. Each has
+// one HTTP port, a filter chain, a cluster and two endpoints.
 func generateMesh(tb testing.TB, n int) Resources {
 	tb.Helper()
 	res := loadSamples(tb)
@@ -46,7 +47,8 @@ func generateMesh(tb testing.TB, n int) Resources {
 	cluster, cla := res.Clusters[hello5000].Raw, res.Endpoints[hello5000].Raw
 	var out []byte
 	for i := range n {
-		other := fmt.Sprintf("hellow%04x.default.svc.cluster.local", i) // as long as the original: lengths stay right
+		// The name has the original's length, so the wire encoding stays valid.
+		other := fmt.Sprintf("hellow%04x.default.svc.cluster.local", i)
 		if len(other) != len(host) {
 			tb.Fatal("a name of another length")
 		}
@@ -84,7 +86,8 @@ func generateMesh(tb testing.TB, n int) Resources {
 	return res
 }
 
-// apart returns a serialised listener without its chains, and these.
+// splitRawListener returns the listener in raw without its filter chains, and
+// the serialized chains.
 func splitRawListener(raw []byte) (*listenerv3.Listener, [][]byte, error) {
 	l, fields, err := splitListener([][]byte{raw}, nil)
 	var chains [][]byte
@@ -94,8 +97,9 @@ func splitRawListener(raw []byte) (*listenerv3.Listener, [][]byte, error) {
 	return l, chains, err
 }
 
-// byFields makes a large resource of one, as the xDS client does: its fields, which are the same memory as equal ones in known. What is no
-// message stays as it is.
+// splitIntoFields converts r to the RawFields form, as the xDS client does for
+// a large resource. Fields that are already in known share its memory. A
+// malformed resource is returned unchanged.
 func splitIntoFields(r Resource, known map[string][]byte) Resource {
 	var fields [][]byte
 	for raw := r.Raw; len(raw) > 0; {
@@ -162,7 +166,8 @@ func BenchmarkEndpointChange(b *testing.B) {
 	}
 }
 
-// used is the processor time of this process: on a machine with other work, all that says something.
+// processCPUTime returns the CPU time that this process has used. On a busy
+// machine, it is more meaningful than wall time.
 func processCPUTime() time.Duration {
 	var r syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &r); err != nil {
@@ -171,14 +176,16 @@ func processCPUTime() time.Duration {
 	return time.Duration(r.Utime.Nano() + r.Stime.Nano())
 }
 
-// cpu reports the processor time of each operation from now on.
+// reportCPUTime resets the benchmark timer, and reports the CPU time per
+// operation when the benchmark ends.
 func reportCPUTime(b *testing.B) {
 	b.ResetTimer()
 	began := processCPUTime()
 	b.Cleanup(func() { b.ReportMetric(float64(processCPUTime()-began)/float64(b.N)/1e6, "cpu-ms/op") })
 }
 
-// A service more: the listener comes again as a whole, then the cluster's endpoints.
+// BenchmarkServiceChange measures adding or removing one Service, which resends
+// the whole listener along with the Service's cluster and endpoints.
 func BenchmarkServiceChange(b *testing.B) {
 	const n = 10_000
 	for _, stage := range []string{"check", "compile"} {

@@ -10,21 +10,26 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// memo has what the parts of the last configuration were compiled to. A part serves again if its bytes are the same, and it would find all else that it asked for as it
-// was. So a push costs what has changed.
+// A compileCache holds the compiled parts of the last configuration. A part is
+// reused if its bytes and all of its inputs are unchanged, so the cost of a
+// push is proportional to the change.
 //
-// There are few listeners: each is looked at whenever a change is about listeners. Clusters are many: touchedBy finds those that a change can concern.
+// There are few listeners, so all of them are checked whenever a change
+// concerns listeners. There are many clusters, so
+// [resourceGraph.affectedClusters] selects the ones to check.
 type compileCache struct {
 	listeners        map[string]*compiledListener
 	clusters         map[string]*compiledCluster
-	prevTargets      map[string]listenerTarget    // where the names of internal listeners led
-	internalClusters map[string]*compiled.Cluster // those that lead to an internal listener which picks a chain
-	awaitingSecrets  map[string]bool              // clusters that stay as they were until a secret comes
-	faultyClusters   map[string]bool              // clusters that have something wrong
-	secretRefCounts  map[SecretRef]int            // how many clusters name each
+	prevTargets      map[string]listenerTarget    // listenerTargets of the last compilation
+	internalClusters map[string]*compiled.Cluster // clusters that lead to an internal listener
+	awaitingSecrets  map[string]bool              // clusters held back until a secret arrives
+	faultyClusters   map[string]bool              // clusters with faults to report
+	secretRefCounts  map[SecretRef]int            // number of clusters using each secret
 
-	clustersByEDSName map[string][]string // clusters by the name that istiod has for their endpoints
-	// edsBefore has the assignments that have come into use or gone out of it since EDSChanges, and whether they were in use then.
+	clustersByEDSName map[string][]string // cluster names by assignment name
+	// edsWasUsed holds the assignments whose use may have changed since the
+	// last call to [Compiler.EDSChanges], and whether each was in use at that
+	// time.
 	edsWasUsed map[string]bool
 }
 
@@ -37,7 +42,8 @@ func newCompileCache() compileCache {
 	}
 }
 
-// digest stands for the bytes of a part that is one of thousands: the beginning of their SHA-256 hash.
+// A digest identifies the bytes of a part, such as one of thousands of
+// endpoints. It is the first half of their SHA-256 hash.
 type digest [16]byte
 
 func digestOf(b []byte) (d digest) {
@@ -46,33 +52,37 @@ func digestOf(b []byte) (d digest) {
 	return d
 }
 
-// inputs are what a part asked for while it was compiled.
+// compileInputs records everything that a part looked up while it was compiled.
 type compileInputs struct {
 	resources []resourceInput
 	targets   []targetInput
 	pending   []*filter.Pending
 }
 
-// resourceInput is a resource as a part found it, or that there was none.
+// A resourceInput records the result of looking up a resource, which may not
+// have existed.
 type resourceInput struct {
 	typeURL, name string
 	exists        bool
 	raw           []byte
 }
 
-// targetInput is the name of an internal listener, and where it led.
+// A targetInput records the result of looking up an internal listener by name.
 type targetInput struct {
 	listener string
 	listenerTarget
 }
 
-// target is what an internal listener does with a connection: it picks a chain, or sends it along a path. Neither: there is no such listener.
+// A listenerTarget describes how an internal listener handles a connection:
+// internal selects a filter chain, and forwarder forwards it into a tunnel.
+// Both are nil if the listener does not exist.
 type listenerTarget struct {
 	internal  *compiled.InternalListener
 	forwarder *tunnelForwarder
 }
 
-// reader gives a part what it asks for, and notes that as the part's inputs.
+// An inputReader looks up resources and internal listeners for a part, and
+// records each lookup as one of the part's inputs.
 type inputReader struct {
 	*resourceGraph
 	inputs compileInputs
@@ -84,16 +94,20 @@ func (r *inputReader) lookupResource(typeURL, name string) (Resource, bool) {
 	return x, ok
 }
 
-// internal returns what an internal listener does with a connection.
+// lookupListener returns the target of the named internal listener and records
+// it as an input.
 func (r *inputReader) lookupListener(listener string) listenerTarget {
 	in := targetInput{listener, r.listenerTargets[listener]}
-	if !slices.Contains(r.inputs.targets, in) { // the endpoints of a cluster mostly lead to the same one
+	// A cluster's endpoints usually refer to the same listener.
+	if !slices.Contains(r.inputs.targets, in) {
 		r.inputs.targets = append(r.inputs.targets, in)
 	}
 	return in.listenerTarget
 }
 
-// current tells whether a part would find its inputs as they were. It then has the bytes of the newest resources, so that older ones can go.
+// inputsUnchanged reports whether every lookup in in would still return the
+// same result. It also points in at the bytes of the newest resources, so that
+// older copies can be freed.
 func (g *resourceGraph) inputsUnchanged(in *compileInputs) bool {
 	for i := range in.resources {
 		prev := &in.resources[i]
@@ -107,15 +121,18 @@ func (g *resourceGraph) inputsUnchanged(in *compileInputs) bool {
 		g.targetsUnchanged(in)
 }
 
-// leadAsBefore tells whether the internal listeners that a part has asked for do what they did.
+// targetsUnchanged reports whether the internal listeners recorded in in still
+// have the same targets.
 func (g *resourceGraph) targetsUnchanged(in *compileInputs) bool {
 	return !slices.ContainsFunc(in.targets, func(prev targetInput) bool {
 		return g.listenerTargets[prev.listener] != prev.listenerTarget
 	})
 }
 
-// touchedBy returns the clusters that may come out otherwise than last time: they have changed, or their endpoints have, or what an internal
-// listener does to which these lead, or their secret has come.
+// affectedClusters returns the names of the clusters that may need to be
+// recompiled. A cluster is affected if it changed, if its endpoints changed, if
+// an internal listener that it refers to changed, or if its wait for secrets is
+// over.
 func (g *resourceGraph) affectedClusters(changed Changes) map[string]bool {
 	touched := map[string]bool{}
 	add := func(names []string) {
@@ -139,7 +156,8 @@ func (g *resourceGraph) affectedClusters(changed Changes) map[string]bool {
 			touched[name] = true
 		}
 	}
-	for _, t := range g.listenerTargets { // the clusters behind paths have been looked at already, and may be new
+	// Resolving a forwarder may already have replaced the base of its cluster.
+	for _, t := range g.listenerTargets {
 		if t.forwarder != nil {
 			if c := g.clusters[t.forwarder.cluster.name]; c != nil && c.result == nil {
 				touched[t.forwarder.cluster.name] = true
@@ -149,7 +167,8 @@ func (g *resourceGraph) affectedClusters(changed Changes) map[string]bool {
 	return touched
 }
 
-// keepBase remembers a cluster, still without its endpoints, in the place of the one that had its name.
+// storeCluster caches the cluster base b, still without endpoints, and returns
+// the new entry. It replaces any entry with the same name.
 func (m *compileCache) storeCluster(name string, raw []byte, b *clusterBase) *compiledCluster {
 	m.removeCluster(name)
 	now := &compiledCluster{raw: raw, base: b}
@@ -167,7 +186,7 @@ func (m *compileCache) storeCluster(name string, raw []byte, b *clusterBase) *co
 	return now
 }
 
-// forget is for a cluster that has gone.
+// removeCluster removes the named cluster from the cache and its indexes.
 func (m *compileCache) removeCluster(name string) {
 	old := m.clusters[name]
 	if old == nil {
@@ -197,10 +216,12 @@ func (m *compileCache) recordEDSChange(name string) {
 	}
 }
 
-// EDSNames returns, sorted, the assignments that the clusters of the last Compile wait for or use.
+// EDSNames returns the sorted names of the assignments that the clusters of the
+// last compilation use or wait for.
 func (c *Compiler) EDSNames() []string { return slices.Sorted(maps.Keys(c.clustersByEDSName)) }
 
-// EDSChanges returns how [Compiler.EDSNames] differs from what it was when EDSChanges was called last, in no order.
+// EDSChanges returns the names added to and removed from [Compiler.EDSNames]
+// since the previous call to EDSChanges, in unspecified order.
 func (c *Compiler) EDSChanges() (added, removed []string) {
 	for name, before := range c.edsWasUsed {
 		switch inUse := c.clustersByEDSName[name] != nil; {
@@ -214,12 +235,13 @@ func (c *Compiler) EDSChanges() (added, removed []string) {
 	return added, removed
 }
 
-// SecretNames returns, sorted, the secrets that the TLS contexts of the last Compile name.
+// SecretNames returns the secrets that the TLS contexts of the last compilation
+// refer to, sorted by name.
 func (c *Compiler) SecretNames() []SecretRef {
 	set := maps.Clone(c.secretRefCounts)
 	for _, ls := range c.listeners {
 		if ls.socket == nil {
-			continue // inside of a tunnel there is no TLS
+			continue // internal listeners do not terminate TLS
 		}
 		for _, ch := range ls.chains {
 			for _, s := range ch.secrets {
@@ -230,10 +252,13 @@ func (c *Compiler) SecretNames() []SecretRef {
 	return slices.SortedFunc(maps.Keys(set), func(a, b SecretRef) int { return cmp.Compare(a.Name, b.Name) })
 }
 
-// ECDSNames returns, sorted, the extension configs that the chains of the last Compile take from ECDS.
+// ECDSNames returns the sorted names of the extension configs that the chains
+// of the last compilation refer to.
 func (c *Compiler) ECDSNames() []string { return c.referencedNames(TypeExtension) }
 
-// RDSNames returns, sorted, the route configurations that are asked for by name. istiod's are inline: mostly there are none.
+// RDSNames returns the sorted names of the route configurations that the chains
+// of the last compilation refer to. It is usually empty, because istiod sends a
+// waypoint's routes inline.
 func (c *Compiler) RDSNames() []string { return c.referencedNames(TypeRoute) }
 
 func (c *Compiler) referencedNames(typeURL string) []string {

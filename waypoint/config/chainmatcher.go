@@ -17,31 +17,39 @@ import (
 	inputsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/matching/common_inputs/network/v3"
 )
 
-// matching compiles a filter_chain_matcher into a Dispatch: authority, then address, then port, then protocol. Any of the four
-// may be missing; what nests in another order, or uses another input, cannot be expressed and refuses the part that it decides.
+// A matcherCompiler compiles a filter_chain_matcher into the lookup tables of
+// an internal listener. Matchers must be nested in the order authority,
+// address, port, protocol, and any level may be absent. A matcher in another
+// order, or with another input, cannot be represented, and the traffic that it
+// would decide fails closed.
 //
-// The rules of xds.type.matcher.v3 hold: a nested matcher that does not match counts as no match of its parent, so that the
-// parent's on_no_match is next; of several prefixes the longest is tried first and, if it does not match, the next, unless that
-// one is exclusive.
+// The semantics are those of xds.type.matcher.v3. If a nested matcher does not
+// match, its parent does not match either, and the parent's on_no_match
+// applies. The longest matching prefix is tried first. If it yields no match,
+// the next shorter prefix is tried, unless that prefix is exclusive.
 type matcherCompiler struct {
 	*resourceGraph
-	listener     *compiledListener         // whose matcher it is
-	chainsByName map[string]*compiledChain // of that listener by name, the first of each
+	listener     *compiledListener         // owner of the matcher
+	chainsByName map[string]*compiledChain // the first chain with each name
 	uniqueNames  bool                      // no two chains have the same name
 	decoder      *anyDecoder
 	result       *compiled.InternalListener
-	// refused are the leaves that could not be expressed, or lead nowhere.
+	// leafErrors describes the leaves that cannot be represented or that name a
+	// missing chain.
 	leafErrors []string
-	// leads are the names that were followed.
+	// chainRefs records the chain names that were resolved.
 	chainRefs []chainRef
 
-	// Ranges are compiled once: before has those of the last time, kept those of this one.
+	// prevRanges holds the IP ranges of the previous compilation, for reuse.
+	// ipRanges collects those of this compilation.
 	prevRanges prevIndex[compiledRange]
 	ipRanges   []*compiledRange
-	usage      []*fieldUsage // of the IPMatcher, whose Any the census of the listener passes over
+	// usage covers the IPMatcher, which is skipped when the listener's fields
+	// are counted.
+	usage []*fieldUsage
 }
 
-// input is what a matcher tree looks at.
+// A matcherInput is the connection property that a matcher tree tests.
 type matcherInput int
 
 const (
@@ -77,7 +85,8 @@ func (m *matcherCompiler) compile(top *matcherv3.Matcher) error {
 	return m.compileAuthorities(&matcherv3.Matcher_OnMatch{OnMatch: &matcherv3.Matcher_OnMatch_Matcher{Matcher: top}})
 }
 
-// tree returns the matcher_tree below on, and what it looks at. nil: on is an action.
+// nestedTree returns the matcher nested in on, which must be a matcher_tree,
+// and the input that it tests. It returns a nil matcher if on is an action.
 func (m *matcherCompiler) nestedTree(on *matcherv3.Matcher_OnMatch) (*matcherv3.Matcher, matcherInput, error) {
 	if on.GetKeepMatching() {
 		return nil, inputOther, errors.New("keep_matching is not supported")
@@ -93,7 +102,8 @@ func (m *matcherCompiler) nestedTree(on *matcherv3.Matcher_OnMatch) (*matcherv3.
 	return next, in, err
 }
 
-// exact returns the map of a tree, the only kind that is known for what is no address.
+// exactMatchMap returns the exact_match_map of t, the only tree type supported
+// for inputs other than the address.
 func exactMatchMap(t *matcherv3.Matcher) (map[string]*matcherv3.Matcher_OnMatch, error) {
 	mm := t.GetMatcherTree().GetExactMatchMap()
 	if mm == nil {
@@ -161,7 +171,9 @@ func parseCIDR(c *xdscorev3.CidrRange) (netip.Prefix, error) {
 	return p, nil
 }
 
-// port compiles what is below an address. What cannot be expressed becomes a chain that refuses.
+// compilePorts compiles the port level of the matcher, which is nested in an
+// authority or address match. A matcher that cannot be represented yields a
+// chain that fails closed.
 func (m *matcherCompiler) compilePorts(on *matcherv3.Matcher_OnMatch) *compiled.PortMatch {
 	t, in, err := m.nestedTree(on)
 	if err != nil {
@@ -178,7 +190,9 @@ func (m *matcherCompiler) compilePorts(on *matcherv3.Matcher_OnMatch) *compiled.
 	for text, next := range values {
 		n, err := strconv.ParseUint(text, 10, 16)
 		if err != nil || strconv.FormatUint(n, 10) != text {
-			continue // the input renders ports in plain decimal: such a key never matches
+			// The input formats ports in plain decimal, so this key never
+			// matches.
+			continue
 		}
 		out.Ports[uint16(n)] = m.compileProtocols(next)
 	}
@@ -188,7 +202,7 @@ func (m *matcherCompiler) compilePorts(on *matcherv3.Matcher_OnMatch) *compiled.
 	return out
 }
 
-// The keys of ApplicationProtocolInput: it renders the list of protocols quoted.
+// The values of ApplicationProtocolInput, which quotes each protocol.
 const (
 	keyHTTP10 = "'http/1.0'"
 	keyHTTP11 = "'http/1.1'"
@@ -222,7 +236,7 @@ func (m *matcherCompiler) compileProtocols(on *matcherv3.Matcher_OnMatch) *compi
 			out.HTTP11 = to.Chain
 		case keyH2C:
 			out.H2C = to.Chain
-		default: // the inspector never reports anything else
+		default: // the inspector reports no other protocol
 		}
 	}
 	if no := t.GetOnNoMatch(); no != nil {
@@ -231,7 +245,8 @@ func (m *matcherCompiler) compileProtocols(on *matcherv3.Matcher_OnMatch) *compi
 	return out
 }
 
-// chain resolves an action.
+// resolveAction returns the filter chain that the action in on names. If there
+// is none, it returns a chain that fails closed.
 func (m *matcherCompiler) resolveAction(on *matcherv3.Matcher_OnMatch) *compiled.Chain {
 	a := on.GetAction()
 	if a == nil {
@@ -253,7 +268,8 @@ func newFailedChain(name string, err error) *compiled.Chain {
 	return &compiled.Chain{Name: name, ConfigErr: err}
 }
 
-// refuse makes a leaf that refuses.
+// failLeaf records err and returns a chain with the given name that fails
+// closed.
 func (m *matcherCompiler) failLeaf(name string, err error) *compiled.Chain {
 	err = fmt.Errorf("filter_chain_matcher: %w", err)
 	m.leafErrors = append(m.leafErrors, err.Error())
@@ -264,7 +280,8 @@ func (m *matcherCompiler) failMatch(err error) *compiled.ProtocolMatch {
 	return &compiled.ProtocolMatch{Chain: m.failLeaf("", err)}
 }
 
-// mergePorts answers as a does and, where a has no answer, as b does.
+// mergePorts returns a match that selects the same chain as a, and falls back
+// to b where a selects none.
 func mergePorts(a, b *compiled.PortMatch) *compiled.PortMatch {
 	if a == nil || b == nil || a == b {
 		return cmp.Or(a, b)

@@ -10,8 +10,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 )
 
-// However the resources came to be what they are, with what is said to have changed or without, the outcome is that of a first
-// Compile of them.
+// TestIncrementalCompileMatchesFreshCompile verifies that after any sequence of
+// changes, both Compile and CompileChanged produce the same result as a new
+// compiler.
 func TestIncrementalCompileMatchesFreshCompile(t *testing.T) {
 	base := loadSamples(t)
 	r := rand.New(rand.NewPCG(1, 2))
@@ -61,7 +62,8 @@ func TestIncrementalCompileMatchesFreshCompile(t *testing.T) {
 	}
 }
 
-// faultsAreAll checks that the short report, which passes over most parts, misses nothing that is wrong.
+// checkFaultsComplete verifies that [Compiler.Faults], which skips most parts,
+// includes every fault of the full report.
 func checkFaultsComplete(t *testing.T, c *Compiler) {
 	t.Helper()
 	want := *c.Report()

@@ -15,28 +15,36 @@ import (
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 )
 
-// Checker says what Envoy would not accept of serialised resources, and remembers the parts that it found good: at 10,000
-// services one listener has 10,000 chains, of which a push changes one, and which differ in little else than their routes.
+// A Checker validates serialized xDS resources and reports the errors for which
+// Envoy would reject them. It caches the parts that it has found valid. With
+// 10,000 Services, one listener has 10,000 chains that differ mainly in their
+// routes, and a push usually changes only one.
 //
-// A part is remembered by a hash of its bytes (maphash, with a seed of this process), and what has the hash of a good part is
-// not looked at. Only the control plane, which we trust, sends parts, and of 2^64 hashes 2^18 are remembered. What a part is
-// compiled to is another matter: there bytes are compared. A Checker is for one goroutine.
+// Parts are cached by a hash of their bytes (maphash with a per-process seed),
+// and a part with a cached hash is not validated again. This is safe because
+// only the trusted control plane sends parts, and at most 2^18 of 2^64 hashes
+// are cached. The compiler, by contrast, compares bytes before it reuses a
+// part.
+//
+// A Checker is not safe for concurrent use.
 type Checker struct {
 	seed maphash.Seed
-	// good is what was found good lately, before what was so earlier.
+	// recentValid and olderValid are the two generations of the cache of valid
+	// parts.
 	recentValid, olderValid map[uint64]struct{}
 	needsWalk               map[protoreflect.FullName]bool
 	fieldSplitter
 }
 
-// NewChecker returns a Checker that knows nothing.
+// NewChecker returns a Checker with an empty cache.
 func NewChecker() *Checker {
 	return &Checker{
 		seed: maphash.MakeSeed(), recentValid: map[uint64]struct{}{}, needsWalk: map[protoreflect.FullName]bool{},
 	}
 }
 
-// maxGood is how many parts are remembered in each of two generations. 10,000 services have 30,000 parts.
+// maxValidHashes is the capacity of each of the two cache generations. A mesh
+// of 10,000 Services has 30,000 parts.
 const maxValidHashes = 1 << 17
 
 func (c *Checker) hash(kind byte, parts ...[]byte) uint64 {
@@ -67,7 +75,8 @@ func (c *Checker) markValid(h uint64) {
 	c.recentValid[h] = struct{}{}
 }
 
-// once runs a check, unless what has this hash is known to be good. It remembers what is.
+// checkOnce calls check unless the part with hash h is known to be valid. If
+// check adds no error to v, checkOnce caches h as valid.
 func (c *Checker) checkOnce(v *validator, h uint64, check func()) {
 	if c.isKnownValid(h) {
 		return
@@ -78,7 +87,7 @@ func (c *Checker) checkOnce(v *validator, h uint64, check func()) {
 	}
 }
 
-// The kinds of parts.
+// The kinds of cached parts. The kind is included in a part's hash.
 const (
 	kindChain byte = iota
 	kindIPRange
@@ -90,7 +99,8 @@ const (
 
 var errUnsupportedType = errors.New("unsupported resource type")
 
-// ofChains returns what a Checker has against chains of a listener that it has accepted.
+// chainErrors returns the errors that a Checker found in individual filter
+// chains of the listener r.
 func chainErrors(r Resource) (problems []*ValidationError) {
 	if r.splitListener != nil {
 		for i := range r.splitListener.chains {
@@ -101,11 +111,15 @@ func chainErrors(r Resource) (problems []*ValidationError) {
 	return problems
 }
 
-// Accept checks a resource that is to take the place of one that was accepted before, old (its zero: of none). Without problems it
-// returns the resource for the compiler. A listener is also taken when some of its chains are not good: the compiler refuses these by
-// themselves, so that the others come into force.
+// Accept validates the resource r, which replaces the previously accepted
+// version old. old is the zero Resource if there is none. Accept returns either
+// the resource to pass to the compiler or the validation errors.
+//
+// A listener is accepted even if some of its filter chains are invalid. The
+// compiler makes only those chains fail closed, so that the other chains become
+// active.
 func (c *Checker) Accept(typeURL, name string, r, old Resource) (Resource, []*ValidationError) {
-	if r.RawFields != nil && typeURL != TypeListener { // only listeners are large as a rule
+	if r.RawFields != nil && typeURL != TypeListener { // normally only listeners are large
 		r = Resource{Raw: bytes.Join(r.RawFields, nil)}
 	}
 	v := &validator{needsWalk: c.needsWalk}
@@ -130,7 +144,8 @@ func (c *Checker) Accept(typeURL, name string, r, old Resource) (Resource, []*Va
 	return r, nil
 }
 
-// whole checks a resource of which no parts are remembered but its extensions.
+// checkMessage decodes and validates an entire resource. Only its extensions
+// are cached.
 func (c *Checker) checkMessage(v *validator, typeURL, name string, raw []byte) error {
 	m := NewMessage(typeURL)
 	if m == nil {
@@ -157,7 +172,7 @@ func (c *Checker) checkListener(v *validator, name string, r, old Resource) (*li
 	names := make(map[uint64]struct{}, len(chains))
 	for i := range chains {
 		ch := &chains[i]
-		if !ch.valid { // else it was so in the old listener
+		if !ch.valid { // otherwise validated in the old listener
 			raw := ch.message()
 			if h := c.hash(kindChain, raw); !c.isKnownValid(h) {
 				ch.validationErr = c.checkChain(v, i, raw, h)
@@ -176,7 +191,8 @@ func (c *Checker) checkListener(v *validator, name string, r, old Resource) (*li
 	return &listenerParts{listener: l, chains: chains}, nil
 }
 
-// name returns the hash of a chain's name: 0 if it has none.
+// hashChainName returns the hash of a serialized filter chain's name, or 0 if
+// it has no name.
 func (c *Checker) hashChainName(chain []byte) uint64 {
 	name := chainName(chain)
 	if len(name) == 0 {
@@ -185,7 +201,8 @@ func (c *Checker) hashChainName(chain []byte) uint64 {
 	return maphash.Bytes(c.seed, name)
 }
 
-// chain checks a chain whose hash is not known.
+// checkChain validates the serialized filter chain at index i, whose hash h is
+// not cached. It returns the chain's errors instead of adding them to v.
 func (c *Checker) checkChain(v *validator, i int, raw []byte, h uint64) error {
 	fc, err := decodeChain(raw)
 	if err != nil {
@@ -215,7 +232,8 @@ func (c *Checker) checkCluster(v *validator, name string, raw []byte) error {
 		}
 		return nil
 	}
-	// The rules of the messages are about one field at a time: what is known to be good need not be there.
+	// The generated protobuf rules apply to one field at a time, so the fields
+	// that are known to be valid can be omitted.
 	own, rest := &clusterv3.Cluster{}, &clusterv3.Cluster{}
 	if err := proto.Unmarshal(c.selected, own); err != nil {
 		return err
@@ -229,7 +247,8 @@ func (c *Checker) checkCluster(v *validator, name string, raw []byte) error {
 	return nil
 }
 
-// extension checks an Any of which parts are remembered. It returns false for others.
+// checkExtension validates the extension a using the cache. It returns false if
+// the caller must validate a in full.
 func (c *Checker) checkExtension(v *validator, a *anypb.Any) bool {
 	switch typeName(a.GetTypeUrl()) {
 	case typeHCM:
@@ -241,7 +260,9 @@ func (c *Checker) checkExtension(v *validator, a *anypb.Any) bool {
 	return true
 }
 
-// manager checks the routes of a manager that is good without them.
+// checkManager validates an http_connection_manager. If the manager without its
+// routes is known to be valid, only the routes are validated. It returns false
+// if the manager is malformed or has no inline routes.
 func (c *Checker) checkManager(v *validator, a *anypb.Any) bool {
 	if _, _, err := c.split(a.GetValue(), routeFields); err != nil {
 		return false
@@ -259,14 +280,15 @@ func (c *Checker) checkManager(v *validator, a *anypb.Any) bool {
 	return true
 }
 
-// ranges checks an IPMatcher by its ranges.
+// checkIPMatcher validates an IPMatcher one range at a time, using the cache.
+// It returns false if the caller must validate the whole matcher.
 func (c *Checker) checkIPMatcher(v *validator, a *anypb.Any) bool {
 	before, i := len(v.errs), 0
 	rest, err := extractFields(a.GetValue(), rangeMatchersField, func(_, raw []byte) {
 		c.checkOnce(v, c.hash(kindIPRange, raw), func() {
 			r := &matcherv3.IPMatcher_IPRangeMatcher{}
 			if err := proto.Unmarshal(raw, r); err != nil {
-				v.addError("", "%v", err) // what is not valid in itself is said of the whole, below
+				v.addError("", "%v", err) // discarded below; the caller reports it
 				return
 			}
 			v.checkAt(pathSegment{field: "range_matchers", index: i}, r)
@@ -277,5 +299,5 @@ func (c *Checker) checkIPMatcher(v *validator, a *anypb.Any) bool {
 		return true
 	}
 	v.errs = v.errs[:before]
-	return false // as it is, with the words for it
+	return false // the caller produces precise messages
 }

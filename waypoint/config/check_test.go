@@ -13,7 +13,7 @@ import (
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 )
 
-// textOf renders problems in one order.
+// formatErrors returns the validation errors as sorted lines.
 func formatErrors(ps []*ValidationError) string {
 	var lines []string
 	for _, p := range ps {
@@ -23,13 +23,15 @@ func formatErrors(ps []*ValidationError) string {
 	return strings.Join(lines, "\n")
 }
 
-// check returns the problems of a resource as it came, with those of its chains.
+// checkRaw returns the validation errors of a serialized resource, including
+// those of its filter chains.
 func (c *Checker) checkRaw(typeURL, name string, raw []byte) []*ValidationError {
 	r, problems := c.Accept(typeURL, name, Resource{Raw: raw}, Resource{})
 	return append(problems, chainErrors(r)...)
 }
 
-// validate is the oracle of the Checker: it looks at a decoded message as a whole, and remembers nothing.
+// validateUncached is the reference implementation for testing the Checker. It
+// validates a fully decoded message without caching.
 func validateUncached(name string, m proto.Message) []*ValidationError {
 	v := &validator{needsWalk: map[protoreflect.FullName]bool{}}
 	if l, ok := m.(*listenerv3.Listener); ok {
@@ -48,7 +50,8 @@ func validateUncached(name string, m proto.Message) []*ValidationError {
 	return v.errs
 }
 
-// A Checker says what validate says, whatever it has seen before, and says it again.
+// TestCheckerMatchesUncachedValidation verifies that a Checker reports the same
+// errors as validateUncached, regardless of the contents of its cache.
 func TestCheckerMatchesUncachedValidation(t *testing.T) {
 	base := loadSamples(t)
 	old := NewChecker()
@@ -77,7 +80,7 @@ func TestCheckerMatchesUncachedValidation(t *testing.T) {
 				for variant, c := range map[string]*Checker{
 					"new": NewChecker(), "old": old, "again": old, "replacing": replacing,
 				} {
-					var in []byte // what is in force
+					var in []byte // the active version
 					if variant == "replacing" {
 						in = before
 					}

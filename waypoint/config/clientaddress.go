@@ -16,8 +16,8 @@ import (
 	xffv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/http/original_ip_detection/xff/v3"
 )
 
-// addressDetectors compiles original_ip_detection_extensions. Any error makes
-// the chain fail closed, because policies depend on the client's address.
+// compileAddressDetectors compiles original_ip_detection_extensions. Any error
+// makes the chain fail closed, because policies depend on the client's address.
 func (c *chainCompiler) compileAddressDetectors(m *hcmv3.HttpConnectionManager, h *compiled.HTTPManager) {
 	extensions := m.GetOriginalIpDetectionExtensions()
 	if len(extensions) > 0 && (h.UseRemoteAddress || h.XFFTrustedHops > 0) {

@@ -19,26 +19,32 @@ import (
 	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
 )
 
-// defaultConnectTimeout is Envoy's; the fixed clusters of a waypoint come without one.
+// defaultConnectTimeout is Envoy's default connect_timeout. A waypoint's
+// built-in clusters do not set one.
 const defaultConnectTimeout = 5 * time.Second
 
-// compiledCluster is a Cluster with its endpoints.
+// A compiledCluster is a compiled Cluster together with its endpoints.
 type compiledCluster struct {
 	raw  []byte
 	base *clusterBase
-	// out is what the base and these inputs came to; nil until somebody asks.
+	// result is the cluster built from base and inputs. It is nil until the
+	// endpoints have been compiled.
 	result        *compiled.Cluster
 	inputs        compileInputs
-	endpointUsage *fieldUsage // the census of the endpoints; nil: there are none
-	// endpoints are what a large assignment consists of.
+	endpointUsage *fieldUsage // nil if there is no EDS assignment
+	// endpointCache holds the compiled endpoints of a large assignment for
+	// reuse.
 	endpointCache map[digest]compiledEndpoint
 }
 
-// clusterBase is what a Cluster says apart from its endpoints. It is compiled when the Cluster changes, and is immutable.
+// A clusterBase is a compiled Cluster without its endpoints. It is recompiled
+// only when the Cluster changes, and is immutable.
 type clusterBase struct {
-	template          compiled.Cluster                // a template: Endpoints, Internal, DNS and OriginalDst are filled in per assignment
-	discoveryType     clusterv3.Cluster_DiscoveryType // STATIC for one with a cluster_type
-	edsName           string                          // "" if the endpoints are in the Cluster
+	// template is copied for each assignment, and its endpoints, internal
+	// listener, DNS names and original destination are then filled in.
+	template          compiled.Cluster
+	discoveryType     clusterv3.Cluster_DiscoveryType // STATIC if cluster_type is set
+	edsName           string                          // empty if the endpoints are inline
 	inlineAssignment  *endpointv3.ClusterLoadAssignment
 	defaultSocket     *transportSocket
 	socketMatches     []socketMatch
@@ -46,12 +52,16 @@ type clusterBase struct {
 	secrets           []SecretRef
 	usage             []*fieldUsage
 	notes             []string
-	lastGood          *lastGoodState // the newest version cannot be in force, and this is an older one
-	// unprotected: what protects the way to the endpoints could not be read.
+	// lastGood is non-nil if this is an older version, kept because the newest
+	// one cannot be applied.
+	lastGood *lastGoodState
+	// securityUnknown is true if the settings that secure upstream connections
+	// could not be compiled.
 	securityUnknown bool
 }
 
-// cluster compiles a Cluster and its endpoints.
+// compileCluster returns the named cluster with its endpoints. It reuses the
+// previous result if the inputs are unchanged.
 func (g *resourceGraph) compileCluster(name string) *compiled.Cluster {
 	c := g.updateClusterBase(name, g.res.Clusters[name])
 	if c.result != nil && g.inputsUnchanged(&c.inputs) {
@@ -92,7 +102,9 @@ func (g *resourceGraph) compileCluster(name string) *compiled.Cluster {
 	return out
 }
 
-// base compiles what a Cluster says apart from its endpoints.
+// updateClusterBase returns the cache entry of the named cluster. It recompiles
+// the entry's base from r if the resource has changed or a wait for secrets has
+// ended.
 func (g *resourceGraph) updateClusterBase(name string, r Resource) *compiledCluster {
 	raw, old := r.Raw, g.clusters[name]
 	if old == nil {
@@ -105,7 +117,9 @@ func (g *resourceGraph) updateClusterBase(name string, r Resource) *compiledClus
 	return g.storeCluster(name, raw, g.selectClusterVersion(old.base, g.compileClusterBase(name, raw)))
 }
 
-// compileBase compiles what many clusters have in common once for all of them.
+// compileClusterBase compiles the serialized Cluster raw without its endpoints.
+// Clusters that differ only in [perClusterFields] share one compilation of the
+// remaining fields.
 func (g *resourceGraph) compileClusterBase(name string, raw []byte) *clusterBase {
 	failed := func(err error) *clusterBase {
 		err = fmt.Errorf("not a valid Cluster: %w", err)
@@ -141,12 +155,13 @@ func (g *resourceGraph) compileClusterBase(name string, raw []byte) *clusterBase
 	return b
 }
 
-// ownFields are what a cluster has of its own where many are alike: the services of a waypoint that have no DestinationRule.
+// perClusterFields are the Cluster fields that differ between otherwise
+// identical clusters, such as those of Services without a DestinationRule.
 var perClusterFields = fieldNumbers(&clusterv3.Cluster{}, "name", "alt_stat_name", "eds_cluster_config",
 	"load_assignment", "metadata")
 
-// base compiles a Cluster without the fields that are its own. What cannot be compiled refuses the cluster as a whole: requests to
-// it get a 503.
+// compileSharedBase compiles all fields of c except [perClusterFields]. Any
+// error makes the whole cluster fail closed, and requests to it receive a 503.
 func (d *anyDecoder) compileSharedBase(c *clusterv3.Cluster) *clusterBase {
 	b := &clusterBase{originalDstConfig: c.GetOriginalDstLbConfig()}
 	out := &b.template
@@ -202,7 +217,8 @@ func (d *anyDecoder) compileSharedBase(c *clusterv3.Cluster) *clusterBase {
 	return b
 }
 
-// own returns a cluster like b with the fields of c that are its own.
+// withPerClusterFields returns a copy of b with the [perClusterFields] of c
+// applied.
 func (b *clusterBase) withPerClusterFields(c *clusterv3.Cluster) *clusterBase {
 	clone := *b
 	clone.template.Name, clone.template.AltStatName, clone.template.Metadata = c.GetName(),
@@ -219,7 +235,7 @@ func (b *clusterBase) withPerClusterFields(c *clusterv3.Cluster) *clusterBase {
 	if d := clone.template.DynamicDNS; d != nil {
 		own := *d
 		if own.HostWildcard = clone.template.Service.Host; !strings.HasPrefix(own.HostWildcard, "*") {
-			own.HostWildcard = "" // whoever sends a name is bound by the routes alone
+			own.HostWildcard = "" // only the routes restrict the names
 		}
 		clone.template.DynamicDNS = &own
 	}
@@ -234,7 +250,8 @@ func (b *clusterBase) setType(d *anyDecoder, c *clusterv3.Cluster) error {
 	case clusterv3.Cluster_STATIC, clusterv3.Cluster_EDS, clusterv3.Cluster_ORIGINAL_DST:
 	case clusterv3.Cluster_STRICT_DNS, clusterv3.Cluster_LOGICAL_DNS:
 		b.template.DNS = &compiled.DNS{
-			RefreshRate:       xdsvalue.Duration(c.GetDnsRefreshRate(), 5*time.Second), // Envoy's default
+			// Envoy's default.
+			RefreshRate:       xdsvalue.Duration(c.GetDnsRefreshRate(), 5*time.Second),
 			Jitter:            c.GetDnsJitter().AsDuration(),
 			RespectTTL:        c.GetRespectDnsTtl(),
 			KeepLastAddresses: c.GetType() == clusterv3.Cluster_LOGICAL_DNS,
@@ -246,7 +263,8 @@ func (b *clusterBase) setType(d *anyDecoder, c *clusterv3.Cluster) error {
 	return nil
 }
 
-// service reads what istiod says of the service behind the cluster, for telemetry.
+// setServiceMetadata records, for telemetry, the Service that istiod names in
+// the cluster metadata m.
 func (b *clusterBase) setServiceMetadata(m *corev3.Metadata) {
 	istio := m.GetFilterMetadata()["istio"].GetFields()
 	if list := istio["services"].GetListValue().GetValues(); len(list) > 0 {
@@ -258,7 +276,8 @@ func (b *clusterBase) setServiceMetadata(m *corev3.Metadata) {
 	}
 }
 
-// build makes the program's cluster of the base and its assignment; nil means that none has come.
+// build returns the cluster that results from b and the EDS assignment cla. cla
+// is nil if no assignment has arrived.
 func (b *clusterBase) build(cla *endpointv3.ClusterLoadAssignment, from *inputReader) *compiled.Cluster {
 	c := b.template
 	c.Warm = true
@@ -286,7 +305,8 @@ func (b *clusterBase) build(cla *endpointv3.ClusterLoadAssignment, from *inputRe
 	return &c
 }
 
-// originalDst is for ORIGINAL_DST clusters: the tunnel's own destination is dialled, without HBONE.
+// buildOriginalDst returns the dialing settings of an ORIGINAL_DST cluster,
+// which dials the tunnel's own destination without HBONE.
 func (b *clusterBase) buildOriginalDst() *compiled.OriginalDst {
 	port := uint16(b.originalDstConfig.GetUpstreamPortOverride().GetValue())
 	layers := b.defaultSocket.hops

@@ -14,25 +14,33 @@ import (
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 )
 
-// Options are the parts that compile what this package does not know.
+// Options supplies the compilers and settings that are defined outside this
+// package.
 type Options struct {
-	// Filters compiles HTTP and network filters. What is neither in it nor known to be inert refuses its chain.
+	// Filters compiles HTTP and network filters. A filter that is neither
+	// registered nor known to be safe to skip makes its chain fail closed.
 	Filters filter.Registry
-	// Routes is what all routes, and the pages for answers of the proxy's own, are compiled with. A chain adds what it knows itself.
+	// Routes holds the base options for compiling routes and local reply
+	// configuration. Each chain adds its own settings to a copy.
 	Routes route.Options
-	// AccessLog compiles loggers. notes go to the report; an error refuses the chain. nil: a chain with loggers gets none and
-	// the report says so.
+	// CompileAccessLogs compiles access loggers. Its notes are added to the
+	// report, and an error makes the chain fail closed. If it is nil, chains
+	// have no loggers and the report notes this.
 	CompileAccessLogs func([]*accesslogv3.AccessLog) (logs []filter.AccessLog, notes []string, err error)
-	// Tracer compiles tracing and request_id_extension of a manager that has tracing; nil: nothing is traced. An error is
-	// reported and the chain serves untraced.
+	// CompileTracer compiles the tracing and request_id_extension fields of a
+	// connection manager that enables tracing. An error is reported, and the
+	// chain serves without tracing. If it is nil, nothing is traced.
 	CompileTracer func(*hcmv3.HttpConnectionManager) (t *tracing.Tracer, notes []string, err error)
-	// Secret says why a secret is not there, nil if it is. A cluster whose newest version needs one that is missing stays as it was. nil: all
-	// secrets are there.
+	// CheckSecret returns nil if the named secret is available, and the reason
+	// if it is not. A cluster whose newest version needs a missing secret keeps
+	// its previous version. If CheckSecret is nil, all secrets are assumed to
+	// be available.
 	CheckSecret func(name string) error
-	// WarmChains makes a chain wait for resources that have not arrived yet. If it
-	// is false, such a chain fails closed immediately.
+	// WarmChains makes a chain wait for resources that have not arrived yet. If
+	// it is false, such a chain fails closed immediately.
 	WarmChains bool
-	// Baggage is what the proxy says of itself to the endpoints' proxies, if it is asked to; see peermetadata.Baggage.
+	// Baggage describes this proxy to upstream proxies when a filter is
+	// configured to send it. See peermetadata.Baggage.
 	Baggage string
 }
 
@@ -46,25 +54,28 @@ func (o *Options) compileAccessLogs(logs []*accesslogv3.AccessLog) ([]filter.Acc
 	return o.CompileAccessLogs(logs)
 }
 
-// A Compiler turns resources into Programs and keeps their parts, so that the next one costs what has changed. It is for one goroutine; the
-// Programs are for all.
+// A Compiler compiles xDS resources into Configs. It caches the compiled parts,
+// so that the cost of each compilation is proportional to the change. A
+// Compiler is not safe for concurrent use, but the Configs that it returns are.
 type Compiler struct {
 	compileCache
 	opt     Options
 	counter *fieldCounter
 	cycles  cycleState
 	latest  *compiled.Config
-	// report and faults are on that Program; nil until somebody asks.
+	// report and faults describe the latest Config. They are computed on first
+	// use.
 	report, faults *Report
-	// touched are the clusters that the last Compile looked at.
+	// touchedClusters names the clusters that the last compilation may have
+	// changed.
 	touchedClusters []string
 	// nextWarmingDeadline is when the first warming chain times out, or zero.
 	nextWarmingDeadline time.Time
 
-	disableLastGood bool // for tests: nothing serves in the place of what is refused
+	disableLastGood bool // for tests: never use a last good version
 }
 
-// New returns a compiler without a past.
+// New returns a Compiler with an empty cache.
 func New(o Options) *Compiler {
 	return &Compiler{
 		compileCache: newCompileCache(), opt: o, counter: newFieldCounter(),
@@ -72,10 +83,11 @@ func New(o Options) *Compiler {
 	}
 }
 
-// Changes names resources that have come, changed or gone, by type URL.
+// Changes maps a type URL to the names of the resources that were added,
+// changed or removed.
 type Changes map[string][]string
 
-// Len is the number of names, of all types.
+// Len returns the total number of names of all types.
 func (c Changes) Len() int {
 	n := 0
 	for _, names := range c {
@@ -84,18 +96,19 @@ func (c Changes) Len() int {
 	return n
 }
 
-// Compile makes the Program of the resources. It does not fail: what cannot be compiled is refused where it stands.
-// It finds out by itself what has changed; [Compiler.CompileChanged] need not look.
+// Compile compiles res and returns the Config and its report. It never fails;
+// each part that cannot be compiled fails closed instead. Compile examines
+// every resource to detect changes. [Compiler.CompileChanged] avoids that cost.
 func (c *Compiler) Compile(res Resources) (*compiled.Config, *Report) {
-	all := Changes{ // what there is, and what there was
+	all := Changes{ // all current and previous resources
 		TypeListener: slices.AppendSeq(slices.Collect(maps.Keys(res.Listeners)), maps.Keys(c.listeners)),
 		TypeCluster:  slices.AppendSeq(slices.Collect(maps.Keys(res.Clusters)), maps.Keys(c.clusters)),
 	}
 	return c.CompileChanged(res, all), c.Report()
 }
 
-// CompileChanged is [Compiler.Compile] for a caller who knows what may have changed since the last time; what is not in changed
-// must be as it was.
+// CompileChanged is like [Compiler.Compile], but examines only the resources in
+// changed. All other resources must be the same as in the previous compilation.
 func (c *Compiler) CompileChanged(res Resources, changed Changes) *compiled.Config {
 	g := c.newGraph(&res)
 	if len(changed[TypeListener])+len(changed[TypeRoute])+len(changed[TypeExtension]) > 0 {
@@ -120,23 +133,26 @@ func (c *Compiler) CompileChanged(res Resources, changed Changes) *compiled.Conf
 	return p
 }
 
-// Touched returns the clusters that the last Compile made or looked at, those that are gone included: all others are in its
-// Program as in the one before.
+// TouchedClusters returns the names of the clusters that the last compilation
+// may have added, changed or removed. All other clusters are the same as in the
+// previous Config.
 func (c *Compiler) TouchedClusters() []string { return c.touchedClusters }
 
-// graph is the resources of one Compile, which lead to one another by names, and what has been found out about them.
+// A resourceGraph holds the state of one compilation: the resources, which
+// refer to one another by name, and the references resolved so far.
 type resourceGraph struct {
 	*Compiler
 	res             *Resources
 	shared          *sharedParts
-	listenerTargets map[string]listenerTarget // of internal listeners, by name
+	listenerTargets map[string]listenerTarget // by internal listener name
 }
 
 func (c *Compiler) newGraph(res *Resources) *resourceGraph {
 	return &resourceGraph{Compiler: c, res: res, shared: newSharedParts(), listenerTargets: map[string]listenerTarget{}}
 }
 
-// compileListeners compiles the listeners that are not what they were, nor made of the same.
+// compileListeners drops removed listeners, and recompiles the listeners whose
+// bytes or whose chains' inputs have changed.
 func (g *resourceGraph) compileListeners() {
 	maps.DeleteFunc(g.listeners, func(name string, _ *compiledListener) bool {
 		_, exists := g.res.Listeners[name]
@@ -152,13 +168,14 @@ func (g *resourceGraph) compileListeners() {
 	}
 }
 
-// compileClusters returns the clusters by name. Those that no change touches are what they were.
+// compileClusters returns all clusters by name. It recompiles only the clusters
+// that changed can affect.
 func (g *resourceGraph) compileClusters(changed Changes) map[string]*compiled.Cluster {
 	g.touchedClusters = slices.Collect(maps.Keys(g.affectedClusters(changed)))
 	if len(g.touchedClusters) == 0 {
 		return g.latest.Clusters
 	}
-	all := maps.Clone(g.latest.Clusters) // requests read the old ones
+	all := maps.Clone(g.latest.Clusters) // requests are reading the old map
 	for _, name := range g.touchedClusters {
 		if _, ok := g.res.Clusters[name]; ok {
 			all[name] = g.compileCluster(name)

@@ -8,21 +8,29 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-// circles are clusters through which a tunnel would come back to a listener that it has passed.
+// cycleState records the clusters through which a tunnel would return to an
+// internal listener that it has already passed.
 type cycleState struct {
-	internalClusters map[string]*compiled.Cluster // all clusters that lead to an internal listener which picks a chain: the circles are among them
-	failedClusters   map[string]*compiled.Cluster // what the Program has instead of those in a circle
+	// internalClusters holds the clusters whose endpoint is a chain-selecting
+	// internal listener. Only these can be on a cycle.
+	internalClusters map[string]*compiled.Cluster
+	// failedClusters holds the fail-closed replacements for the clusters on a
+	// cycle.
+	failedClusters map[string]*compiled.Cluster
 }
 
 var errRoutingLoop = errors.New("internal listeners form a routing loop")
 
-// breakCircles refuses the clusters that are in a circle.
+// breakCycles replaces each cluster of p that is on a routing cycle with a
+// version that fails closed.
 func (g *resourceGraph) breakCycles(p *compiled.Config) {
 	if !maps.Equal(g.internalClusters, g.cycles.internalClusters) {
 		g.findCycles(p)
 	}
 	for name, c := range g.cycles.failedClusters {
-		if p.Clusters[name] != c { // else the map may be that of the Program before, which requests read
+		// Otherwise the map may be shared with the previous Config, which
+		// requests are reading.
+		if p.Clusters[name] != c {
 			p.Clusters[name] = c
 		}
 	}
@@ -30,7 +38,7 @@ func (g *resourceGraph) breakCycles(p *compiled.Config) {
 
 func (g *resourceGraph) findCycles(p *compiled.Config) {
 	for name := range g.cycles.failedClusters {
-		if c := g.clusters[name]; c != nil { // it may be in none any more
+		if c := g.clusters[name]; c != nil { // it may no longer be on a cycle
 			p.Clusters[name] = c.result
 			g.touchedClusters = append(g.touchedClusters, name)
 		}
@@ -56,7 +64,8 @@ func (g *resourceGraph) findCycles(p *compiled.Config) {
 	}
 }
 
-// comesBack tells whether a tunnel that is at one listener can come to another.
+// canReach reports whether a tunnel at the internal listener at can reach the
+// listener to by following at least one edge of next.
 func canReach(
 	at, to *compiled.InternalListener, next map[*compiled.InternalListener][]*compiled.InternalListener,
 	seen map[*compiled.InternalListener]bool,

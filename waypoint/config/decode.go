@@ -15,8 +15,9 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 
-	// A message must be linked in to be decoded from an Any. Whoever compiles an extension links its message in. Nobody compiles these, and
-	// yet they are validated and counted.
+	// A message type must be linked in to be decoded from an Any. Each package
+	// that compiles an extension imports its type. No package compiles the
+	// following types, but they are still validated and counted.
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/dynamic_forward_proxy/v3"
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/stateful_session/v3"
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/formatter/cel/v3"
@@ -24,21 +25,26 @@ import (
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/network/dns_resolver/cares/v3"
 )
 
-// typedStruct names the two forms of TypedStruct that Envoy knows.
+// typedStructTypes holds the names of the two TypedStruct messages that Envoy
+// supports.
 var typedStructTypes = map[string]bool{"udpa.type.v1.TypedStruct": true, "xds.type.v3.TypedStruct": true}
 
-// extension is what an Any holds, as far as it can be known.
+// A decodedAny is the content of a protobuf Any, decoded as far as possible.
 type decodedAny struct {
-	// Type is the name of the message that is meant: that inside of a TypedStruct.
+	// Type is the full name of the message. For a TypedStruct, it names the
+	// wrapped message.
 	Type string
-	// Message is nil if the type is not linked into this program. A TypedStruct of such a type is a *structpb.Struct.
+	// Message is nil if the type is not linked into the binary. For a
+	// TypedStruct that wraps such a type, it is a *structpb.Struct.
 	Message proto.Message
 }
 
-// decoder decodes Anys once while one part is compiled, so that the compiler and the census look at the same messages.
+// An anyDecoder decodes each Any only once while a part is compiled, so that
+// the compiler and the field counter see the same messages.
 type anyDecoder struct {
 	cache map[*anypb.Any]decodedAny
-	// apart are Anys that the census is to pass over: what is in them is counted by itself.
+	// skipCounting holds the Anys that the field counter must skip, because
+	// their content is counted separately.
 	skipCounting map[*anypb.Any]bool
 }
 
@@ -46,10 +52,11 @@ func newAnyDecoder() *anyDecoder {
 	return &anyDecoder{cache: map[*anypb.Any]decodedAny{}, skipCounting: map[*anypb.Any]bool{}}
 }
 
-// counted says that the census has to do no more about an Any.
+// markCounted makes the field counter skip a.
 func (d *anyDecoder) markCounted(a *anypb.Any) { d.skipCounting[a] = true }
 
-// any decodes an Any, going through TypedStruct. A type that is not linked in is no error: Message is nil.
+// unpack decodes a, unwrapping a TypedStruct, and caches the result. A type
+// that is not linked in is not an error; the result's Message is nil.
 func (d *anyDecoder) unpack(a *anypb.Any) (decodedAny, error) {
 	if a == nil {
 		return decodedAny{}, nil
@@ -69,7 +76,7 @@ func decodeAny(a *anypb.Any) (decodedAny, error) {
 	e := decodedAny{Type: typeName(a.GetTypeUrl())}
 	mt, err := protoregistry.GlobalTypes.FindMessageByURL(a.GetTypeUrl())
 	if err != nil {
-		return e, nil //nolint:nilerr // the type is not linked in: no Message says so
+		return e, nil //nolint:nilerr // not linked in; Message stays nil
 	}
 	m := mt.New().Interface()
 	if err := proto.Unmarshal(a.GetValue(), m); err != nil {
@@ -85,9 +92,11 @@ func decodeAny(a *anypb.Any) (decodedAny, error) {
 	return e, nil
 }
 
-// decodeStruct turns a TypedStruct into the message that it stands for, as Envoy does, or leaves the Struct. Types that fields.txt
-// knows as structs are left even if some other package of the program links their messages in: what a configuration means does
-// not depend on that.
+// decodeTypedStruct converts the value of a TypedStruct into the message type
+// that typeURL names, as Envoy does. It keeps the Struct if the type is not
+// linked in. It also keeps the Struct for types that fields.txt lists as
+// structs, so that the meaning of a configuration does not depend on which
+// packages are linked in.
 func decodeTypedStruct(typeURL string, value *structpb.Struct) (decodedAny, error) {
 	e := decodedAny{Type: typeName(typeURL)}
 	if value == nil {
@@ -96,7 +105,7 @@ func decodeTypedStruct(typeURL string, value *structpb.Struct) (decodedAny, erro
 	mt, err := protoregistry.GlobalTypes.FindMessageByURL(typeURL)
 	if err != nil || typedStructTypes[e.Type] || xdsfields.Load().ListedMessages["struct:"+e.Type] {
 		e.Message = value
-		return e, nil //nolint:nilerr // the type is not linked in: the Struct stays
+		return e, nil //nolint:nilerr // keep the Struct
 	}
 	j, err := protojson.Marshal(value)
 	if err != nil {
@@ -110,10 +119,11 @@ func decodeTypedStruct(typeURL string, value *structpb.Struct) (decodedAny, erro
 	return e, nil
 }
 
-// typeName cuts a type URL down to the message name.
+// typeName returns the message name of a type URL.
 func typeName(url string) string { return url[strings.LastIndexByte(url, '/')+1:] }
 
-// decodeAs decodes an Any that must be a T. A nil Any yields the zero message.
+// decodeAs decodes a, which must contain a T. If a is nil, it returns want,
+// which should be an empty message.
 func decodeAs[T proto.Message](d *anyDecoder, a *anypb.Any, want T) (T, error) {
 	if a == nil {
 		return want, nil

@@ -13,8 +13,10 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 )
 
-// A filter that takes its configuration as a Struct gets a Struct, whatever else is linked into the program: go-control-plane's
-// contrib packages, which istiod links, have a message of this name.
+// TestTypedStructIgnoresLinkedMessageType verifies that a filter configured by
+// a Struct receives a Struct even if a message of the same name is linked in.
+// go-control-plane's contrib packages, which istiod links, define such a
+// message.
 func TestTypedStructIgnoresLinkedMessageType(t *testing.T) {
 	const name = "envoy.tcp.metadataexchange.config.MetadataExchange"
 	file, err := protodesc.NewFile(&descriptorpb.FileDescriptorProto{

@@ -1,45 +1,65 @@
-// Package config makes a program.Program out of xDS resources, and takes a census of every field that was set in them.
+// Package config compiles xDS resources into a [compiled.Config] and reports
+// the level of support for every field that they set.
 //
-// # How names are followed
+// # Resolving names
 //
-// Envoy's waypoint config is a graph of names. [Compiler.Compile] follows it and knows no name of its own:
+// Envoy's waypoint configuration is a graph of resources that refer to one
+// another by name. [Compiler.Compile] follows these references and hard-codes
+// no resource name:
 //
-//	socket listener ─ chain ─ HTTP ─ route ─► cluster ─ internal endpoint ─► internal listener
-//	                                                                          │
-//	       it has a matcher, or a chain that ends in HTTP or plain TCP ───────┤──► program.Dispatch
-//	       its one chain ends in a tcp_proxy with tunneling_config ───────────┘──► a path: hops to the next cluster
+//	socket listener -> chain -> route -> cluster -> internal endpoint -> internal listener
 //
-// A path becomes the hops of every endpoint that leads to it. What the chain of a path computes at run time in Envoy (the
-// original destination, filter state, the CONNECT authority) depends on the endpoint alone, so it is computed here.
+// An internal listener is one of two kinds. If it has a matcher, or a chain
+// that ends in HTTP or plain TCP, it becomes a [compiled.InternalListener]. If
+// its only chain ends in a tcp_proxy with tunneling_config, it is a tunnel
+// forwarder and becomes the hops of every endpoint that refers to it. Envoy
+// evaluates a forwarder's original destination, filter state and CONNECT
+// authority for each connection. These values depend only on the endpoint, so
+// this package computes them at compile time.
 //
-// # Where to read
+// # Source files
 //
-// The code goes from top to bottom as the configuration does. Each function takes a message and returns what it means:
+// The code follows the structure of the configuration:
+//   - compiler.go compiles listeners and then clusters.
+//   - listener.go compiles a socket listener or an internal listener, with
+//     listenerfilter.go, chainmatcher.go and ipmatcher.go.
+//   - chain.go compiles a filter chain and its network filters. HTTP chains
+//     continue in hcm_shared.go, hcm.go and httpfilter.go. Package route
+//     compiles the routes.
+//   - cluster.go compiles a cluster, with resilience.go, lbpolicy.go,
+//     upstream.go and transport.go.
+//   - endpoint.go compiles a cluster's endpoints and their hops.
+//   - forwarder.go compiles a tunnel forwarder, with forwarder_hops.go and
+//     formatstring.go.
 //
-//	compiler.go   Compile: listeners, then clusters
-//	listener.go   a Listener: a socket, or what picks a chain for a tunnel (inspect.go, matcher.go, ranges.go)
-//	chain.go      a filter chain: network filters, then TCP or HTTP (manager.go, hcm.go, httpfilter.go; routes are package route)
-//	cluster.go    a Cluster: how load is balanced (balance.go, lbpolicy.go), how connections are made (upstream.go, transport.go)
-//	endpoint.go   the endpoints of a cluster, and the hops that lead to each
-//	forward.go    a listener that forwards into a tunnel, followed to the tunnel's end (path.go, formula.go)
+// Other files apply to all of these stages:
+//   - cache.go records the inputs of each compiled part, so that the cost of a
+//     push is proportional to the change. previndex.go finds the previous parts
+//     of a listener.
+//   - lastgood_routes.go and lastgood_cluster.go handle unsupported and invalid
+//     updates.
+//   - fieldusage.go counts the fields that are set, and report.go builds the
+//     [Report].
 //
-// Three things stand beside that:
+// # Guarantees
 //
-//	memo.go       remembers what each part was made of, so that a push costs what it changes; earlier.go finds those of a listener
-//	hold.go       what becomes of a part that cannot be honoured
-//	census.go     counts the fields that are set; report.go is what Compile has to say of them, and of what it refused
+//   - Compilation is pure: it turns resources into a Config and a Report. It
+//     does no I/O, except that package route may read a direct response body
+//     from a file. It reads the clock only to time out waits for secrets and
+//     warming chains. The Config is never modified afterward.
+//   - Compilation is incremental: a part whose resources are unchanged keeps
+//     its pointer.
+//   - No field is ignored silently. Each field that is set is listed in
+//     fields.txt or appears in the Report. An unsupported field that could
+//     affect security makes its chain or cluster fail closed.
+//   - Unsupported configuration affects only the part that contains it, and
+//     never allows a request that would otherwise be denied. See
+//     lastgood_routes.go.
+//   - A reference to a missing resource is not an error; it yields the same
+//     response as in Envoy. A cycle is an error for the parts on the cycle.
+//   - For any input, Compile does not panic and never produces a chain that
+//     serves traffic without one of its filters.
 //
-// # What is promised
-//
-//   - Pure: resources in, Program and Report out; no I/O, no clock. The Program is never changed afterwards.
-//   - Incremental: a part whose resources have the same bytes as last time is the same pointer as last time.
-//   - Nothing is passed over in silence: each field that is set has a line in fields.txt or appears in the [Report]; one that
-//     could matter to security refuses the chain or cluster that holds it.
-//   - What cannot be honoured refuses by itself, and lets nobody through: see hold.go.
-//   - A name that leads nowhere is no error: it becomes the answer that Envoy gives. A cycle is an error of what is in it.
-//   - Whatever is in the resources, Compile neither panics nor yields a chain that lacks one of its filters and yet serves.
-//
-// A [Checker] says what Envoy would not accept at all, and rejects only as much as it must: a resource, or one filter chain of a listener.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// A [Checker] finds configuration that Envoy would reject. It rejects as little
+// as possible: one resource, or one filter chain of a listener.
 package config

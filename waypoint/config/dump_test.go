@@ -12,7 +12,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-// dump renders a Program for people and fixtures.
+// dumpConfig formats a compiled configuration as readable text, for fixtures
+// and comparisons.
 func dumpConfig(p *compiled.Config) string {
 	d := &configDumper{seenChains: map[*compiled.Chain]bool{}}
 	for _, l := range p.Listeners {
@@ -172,7 +173,7 @@ func (d *configDumper) writeProtocols(depth int, prefix string, m *compiled.Prot
 	one(prefix+" otherwise", m.Default)
 }
 
-// secretsIn names the secrets that a TLS context asks for.
+// tlsSecretNames returns the names of the secrets that a TLS context refers to.
 func tlsSecretNames(context interface {
 	GetCommonTlsContext() *tlsv3.CommonTlsContext
 }) (names []string) {

@@ -13,7 +13,9 @@ import (
 	snidynamicv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/sni_dynamic_forward_proxy/v3"
 )
 
-// dynamic compiles the cluster type of ServiceEntries with resolution DYNAMIC_DNS. Its transport socket comes later, by dynamicHops.
+// compileDynamicDNS compiles the custom cluster type that istiod generates for
+// a ServiceEntry with resolution DYNAMIC_DNS. [clusterBase.setDynamicDNSHops]
+// adds the transport socket later.
 func (b *clusterBase) compileDynamicDNS(d *anyDecoder, ct *clusterv3.Cluster_CustomClusterType) error {
 	e, err := d.unpack(ct.GetTypedConfig())
 	if err != nil {
@@ -39,8 +41,9 @@ func (b *clusterBase) compileDynamicDNS(d *anyDecoder, ct *clusterv3.Cluster_Cus
 	return nil
 }
 
-// dynamicHops adds what leads to the endpoint behind the dial. Envoy's ports for names without one are those of HTTP, and of HTTPS if the
-// connection is TLS.
+// setDynamicDNSHops sets the hops that follow the dial of a dynamic DNS
+// cluster, and its default port. As in Envoy, that port is 443 if the
+// connection uses TLS, and 80 otherwise.
 func (b *clusterBase) setDynamicDNSHops() {
 	d := b.template.DynamicDNS
 	d.Hops, d.DefaultPort = b.defaultSocket.hops, 80
@@ -51,13 +54,15 @@ func (b *clusterBase) setDynamicDNSHops() {
 	}
 }
 
-// sniDynamic is the filter by which the name in a client's TLS hello becomes its endpoint. Only the cluster looks names up here, so what
-// is left to the filter is the port, and that the hello is read.
+// compileSNIForwardProxy compiles the sni_dynamic_forward_proxy filter, which
+// uses the server name in the client's TLS ClientHello as the endpoint. In
+// gowaypoint the cluster resolves the name, so the filter only sets the port
+// and causes the ClientHello to be read.
 func (c *chainCompiler) compileSNIForwardProxy(m *snidynamicv3.FilterConfig) error {
 	if m.GetPortValue() > 65535 {
 		return fmt.Errorf("invalid port_value %d", m.GetPortValue())
 	}
 	c.chain.result.ReadsServerName = true
-	c.sniPort = cmp.Or(uint16(m.GetPortValue()), 443) //nolint:gosec // see above; 443 is Envoy's default for TLS
+	c.sniPort = cmp.Or(uint16(m.GetPortValue()), 443) // Envoy's default for TLS
 	return nil
 }

@@ -26,7 +26,7 @@ func withPort(a netip.AddrPort, port uint16) netip.AddrPort {
 
 func dialHops(a netip.AddrPort) []compiled.Hop { return []compiled.Hop{{Dial: a.String()}} }
 
-// endpoints fills c with the endpoints of an assignment.
+// compileEndpoints fills c with the endpoints of the assignment cla.
 func (b *clusterBase) compileEndpoints(c *compiled.Cluster, cla *endpointv3.ClusterLoadAssignment, from *inputReader) {
 	total := 0
 	for _, loc := range cla.GetEndpoints() {
@@ -42,16 +42,17 @@ func (b *clusterBase) compileEndpoints(c *compiled.Cluster, cla *endpointv3.Clus
 	list.sortByPriority()
 }
 
-// endpointList puts endpoints into a cluster.
+// An endpointBuilder compiles endpoints and adds them to a cluster.
 type endpointBuilder struct {
 	base           *clusterBase
 	cluster        *compiled.Cluster
 	reader         *inputReader
-	seenKeys       map[string]bool // addresses: the first of two equal ones counts, as in Envoy
-	singleEndpoint bool            // there is one endpoint
+	seenKeys       map[string]bool // as in Envoy, the first duplicate wins
+	singleEndpoint bool            // the assignment has exactly one endpoint
 }
 
-// add compiles an endpoint. It returns it if it is in the cluster's list then.
+// add compiles the endpoint lb of the locality loc. It returns the endpoint if
+// it was appended to the cluster's Endpoints, and nil otherwise.
 func (l *endpointBuilder) add(loc *endpointv3.LocalityLbEndpoints, lb *endpointv3.LbEndpoint) *compiled.Endpoint {
 	ep := l.base.newEndpoint(loc, lb)
 	if l.seenKeys[ep.Key] {
@@ -68,7 +69,8 @@ func (l *endpointBuilder) add(loc *endpointv3.LocalityLbEndpoints, lb *endpointv
 	return ep
 }
 
-// again adds an endpoint that was in the cluster before.
+// addCached adds an endpoint that was compiled for a previous assignment,
+// unless it is a duplicate.
 func (l *endpointBuilder) addCached(ep *compiled.Endpoint) {
 	if !l.seenKeys[ep.Key] {
 		l.seenKeys[ep.Key] = true
@@ -76,14 +78,15 @@ func (l *endpointBuilder) addCached(ep *compiled.Endpoint) {
 	}
 }
 
-// sort puts them in the order of their priorities.
+// sortByPriority sorts the cluster's endpoints by priority, keeping the order
+// of equal ones.
 func (l *endpointBuilder) sortByPriority() {
 	slices.SortStableFunc(l.cluster.Endpoints, func(x, y *compiled.Endpoint) int {
 		return cmp.Compare(x.Priority, y.Priority)
 	})
 }
 
-// endpoint maps everything but the way to the endpoint.
+// newEndpoint converts lb to an endpoint that has no hops yet.
 func (b *clusterBase) newEndpoint(loc *endpointv3.LocalityLbEndpoints, lb *endpointv3.LbEndpoint) *compiled.Endpoint {
 	addr := lb.GetEndpoint().GetAddress()
 	ep := &compiled.Endpoint{
@@ -114,7 +117,8 @@ func (b *clusterBase) newEndpoint(loc *endpointv3.LocalityLbEndpoints, lb *endpo
 	return ep
 }
 
-// dropped is the part of the requests that drop_overloads refuses. Envoy takes one category; the first counts.
+// dropFraction returns the fraction of requests that drop_overloads drops.
+// Envoy supports one category, so only the first entry is used.
 func dropFraction(list []*endpointv3.ClusterLoadAssignment_Policy_DropOverload) float64 {
 	if len(list) == 0 {
 		return 0
@@ -139,8 +143,13 @@ func convertHealth(h corev3.HealthStatus) compiled.Health {
 	return compiled.Healthy
 }
 
-// reach finds the way to an endpoint and puts it where it belongs: an internal listener that dispatches makes the cluster lead
-// inside; one whose way depends on the tunnel makes it OriginalDst; a name is resolved; anything else is an Endpoint.
+// resolveEndpoint determines how ep is reached and records it in the cluster:
+//   - An internal listener that selects chains becomes the cluster's internal
+//     listener.
+//   - A tunnel forwarder whose destination depends on the tunnel makes it an
+//     original destination cluster.
+//   - A host name is added to the cluster's DNS names.
+//   - Any other endpoint is appended to the cluster's Endpoints.
 func (l *endpointBuilder) resolveEndpoint(ep *compiled.Endpoint, lb *endpointv3.LbEndpoint) error {
 	t := l.base.socketForEndpoint(lb)
 	if t.configErr != nil {
@@ -168,7 +177,7 @@ func (l *endpointBuilder) addSocketEndpoint(ep *compiled.Endpoint, a *corev3.Soc
 		return nil
 	}
 	ep.Hostname = cmp.Or(ep.Hostname, a.GetAddress())
-	ep.Hops = slices.Clone(t.hops) // the resolver puts the dial in front
+	ep.Hops = slices.Clone(t.hops) // the resolver prepends the dial
 	c.DNS.Names = append(c.DNS.Names,
 		compiled.DNSName{Host: a.GetAddress(), Port: uint16(a.GetPortValue()), Template: *ep})
 	return nil
@@ -189,7 +198,8 @@ func (l *endpointBuilder) addInternalEndpoint(ep *compiled.Endpoint, listener st
 	}
 }
 
-// pathEndpoint computes the hops of an endpoint behind a forwarding internal listener.
+// addForwardedEndpoint computes the hops of an endpoint that is reached through
+// the tunnel forwarder p, and adds the endpoint to the cluster.
 func (l *endpointBuilder) addForwardedEndpoint(
 	ep *compiled.Endpoint, p *tunnelForwarder, t *transportSocket,
 ) (err error) {
@@ -204,12 +214,15 @@ func (l *endpointBuilder) addForwardedEndpoint(
 	}
 	ep.Hops = slices.Concat(hops, t.hops)
 	local, _ := env.lookupMetadata(originalDstNamespace, originalDstLocalKey)
-	ep.Address, _ = netip.ParseAddrPort(local) // if it is no address, peers are found by other means
+	// If local is not an address, peer metadata is found by other means.
+	ep.Address, _ = netip.ParseAddrPort(local)
 	l.cluster.Endpoints = append(l.cluster.Endpoints, ep)
 	return nil
 }
 
-// tunnelDst is for a cluster whose one endpoint says nothing of a destination (encap): it is the tunnel's own.
+// forwardToOriginalDst returns the dialing settings for a cluster, such as
+// encap, whose only endpoint specifies no destination. Its connections go
+// through the forwarder p to the tunnel's own destination.
 func forwardToOriginalDst(p *tunnelForwarder, t *transportSocket) (*compiled.OriginalDst, error) {
 	hops := func(dst netip.AddrPort) ([]compiled.Hop, error) {
 		h, err := p.computeHops(forwardContext{
@@ -220,20 +233,23 @@ func forwardToOriginalDst(p *tunnelForwarder, t *transportSocket) (*compiled.Ori
 		}
 		return append(h, t.hops...), nil
 	}
-	probe := netip.AddrPortFrom(netip.AddrFrom4([4]byte{192, 0, 2, 1}), 1) // TEST-NET-1: only to see whether there is a way
+	// The TEST-NET-1 address is only used to check that hops can be computed.
+	probe := netip.AddrPortFrom(netip.AddrFrom4([4]byte{192, 0, 2, 1}), 1)
 	if _, err := hops(probe); err != nil {
 		return nil, err
 	}
 	return &compiled.OriginalDst{
 		Hops: func(dst netip.AddrPort) []compiled.Hop {
-			h, _ := hops(dst) // an error depends on the path alone, which was probed
+			// Errors depend only on p, which was checked above.
+			h, _ := hops(dst)
 			return h
 		},
 		DisplayName: func(dst netip.AddrPort) string { return "envoy://" + p.listenerName + "/" + dst.String() },
 	}, nil
 }
 
-// checkSocketAddress says why an address cannot be dialled. Names are for DNS clusters only.
+// checkSocketAddress returns an error if a cannot be dialed. Host names are
+// accepted only if allowNames is true, as it is for DNS clusters.
 func checkSocketAddress(a *corev3.SocketAddress, allowNames bool) error {
 	switch {
 	case a.GetProtocol() != corev3.SocketAddress_TCP:

@@ -20,7 +20,8 @@ import (
 	netrbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/rbac/v3"
 )
 
-// The doubles stand for filters, which other packages compile: they keep what they were given.
+// fakeHTTPFilter and fakeNetworkFilter replace the filters that other packages
+// compile. They only record their configuration.
 
 type fakeHTTPFilter struct {
 	name   string
@@ -82,7 +83,8 @@ func fakeOptions() Options {
 	return o
 }
 
-// addJSON enters a resource, given as the JSON of an Any, under its own name.
+// addJSONResource adds the resource j, the JSON form of an Any, to res under
+// the name that it contains.
 func addJSONResource(res *Resources, j []byte) error {
 	var a anypb.Any
 	if err := protojson.Unmarshal(j, &a); err != nil {
@@ -100,7 +102,7 @@ func addJSONResource(res *Resources, j []byte) error {
 	return nil
 }
 
-// nameOf is the name that a resource carries in itself.
+// resourceName returns the name or cluster_name field of m.
 func resourceName(m proto.Message) string {
 	fs := m.ProtoReflect().Descriptor().Fields()
 	fd := fs.ByName("name")
@@ -110,7 +112,8 @@ func resourceName(m proto.Message) string {
 	return m.ProtoReflect().Get(fd).String()
 }
 
-// samples loads what a real istiod sent.
+// loadSamples returns the resources in testdata, which were captured from a
+// real istiod.
 func loadSamples(t testing.TB) Resources {
 	t.Helper()
 	var res Resources
@@ -132,7 +135,7 @@ func loadSamples(t testing.TB) Resources {
 	return res
 }
 
-// addYAML enters resources of a YAML list.
+// addYAMLResources adds the resources of a YAML list to res.
 func addYAMLResources(res *Resources, text string) error {
 	j, err := yaml.YAMLToJSON([]byte(text))
 	if err != nil {
@@ -150,8 +153,9 @@ func addYAMLResources(res *Resources, text string) error {
 	return nil
 }
 
-// tries is how often something is tried that is worth n random cases: with -short a tenth of that. It is for the race detector, under which
-// each case costs ten times as much, and no number of them on one goroutine shows a race.
+// trialCount returns the number of random cases to run: n, or a tenth of n with
+// -short. Short mode is used with the race detector, which makes each case ten
+// times slower and finds no races in single-goroutine tests.
 func trialCount(n int) int {
 	if testing.Short() {
 		return n / 10

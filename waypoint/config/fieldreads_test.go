@@ -9,8 +9,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 )
 
-// A field is honoured only if somebody reads what it was compiled into: each field of a program or route type that fields.txt
-// names is read outside of this package, and what comes after " + " outside of its own package. Assigning to it is not reading it.
+// TestCompiledFieldsAreRead verifies that the compiled form of each supported
+// xDS field is used. Each struct field that fields.txt names must be read
+// outside package config. A name that follows " + " must also be read outside
+// its own package. An assignment does not count as a read.
 func TestCompiledFieldsAreRead(t *testing.T) {
 	l := getPackageIndex(t)
 	read := func(where string, hook bool) bool {

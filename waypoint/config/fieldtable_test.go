@@ -29,12 +29,13 @@ func findMessageDescriptor(t *testing.T, message string) protoreflect.MessageDes
 	return d.(protoreflect.MessageDescriptor)
 }
 
-// Every line names a field that exists, and every value of an enum one that exists.
+// TestFieldTableNamesExistingFields verifies that every field and enum value in
+// fields.txt exists.
 func TestFieldTableNamesExistingFields(t *testing.T) {
 	tab := xdsfields.Load()
 	for _, path := range slices.Sorted(maps.Keys(tab.Rules)) {
 		if strings.HasPrefix(path, "struct:") {
-			continue // known by TypedStruct only: there is no descriptor
+			continue // a TypedStruct has no descriptor
 		}
 		i := strings.LastIndexByte(path, '.')
 		d := findMessageDescriptor(t, path[:i])
@@ -54,7 +55,9 @@ func TestFieldTableNamesExistingFields(t *testing.T) {
 	}
 }
 
-// What an honoured field leads to is decided field by field, so every message that can be reached has a section.
+// TestFieldTableCoversReachableMessages verifies that fields.txt has a section
+// for every message that a supported field contains, because nested messages
+// are classified field by field.
 func TestFieldTableCoversReachableMessages(t *testing.T) {
 	tab := xdsfields.Load()
 	for message := range tab.ListedMessages {
@@ -84,8 +87,9 @@ func TestFieldTableCoversReachableMessages(t *testing.T) {
 	}
 }
 
-// Every honoured field says where; the identifiers of packages that are here must exist, so that what is renamed or removed
-// takes its line along.
+// TestFieldTableNamesExistingIdentifiers verifies that the code location of
+// each supported field in fields.txt exists, so that renaming or removing code
+// forces an update of the table.
 func TestFieldTableNamesExistingIdentifiers(t *testing.T) {
 	known := map[string]map[string]bool{
 		"config": declaredIdentifiers(t, "."), "compiled": declaredIdentifiers(t, "../compiled"),
@@ -101,7 +105,7 @@ func TestFieldTableNamesExistingIdentifiers(t *testing.T) {
 		where, _, _ = strings.Cut(where, " + ")
 		switch where {
 		case "filter", "telemetry", "identity", "fields":
-			continue // a package, which another test looks into
+			continue // a package; checked by another test
 		}
 		pkg, name, ok := strings.Cut(where, ".")
 		if !ok || known[pkg] == nil || !known[pkg][name] {
@@ -110,7 +114,8 @@ func TestFieldTableNamesExistingIdentifiers(t *testing.T) {
 	}
 }
 
-// identifiers collects Type, Type.Field, func and method names of a package.
+// declaredIdentifiers returns the names of the types, functions and methods of
+// the package in dir, and its struct fields as Type.Field.
 func declaredIdentifiers(t *testing.T, dir string) map[string]bool {
 	t.Helper()
 	out := map[string]bool{}

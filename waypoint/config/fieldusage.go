@@ -20,16 +20,19 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 )
 
-// tallied is how many fields have each class.
+// classCounts holds the number of fields in each support class.
 type classCounts [xdsfields.FailClosed + 1]int
 
-// census counts the fields that are set. It remembers which rule belongs to which field; it is for one goroutine.
+// A fieldCounter classifies and counts the fields that are set in xDS messages.
+// It caches the rule of each field. It is not safe for concurrent use.
 type fieldCounter struct {
 	table *xdsfields.Table
-	// byField and byPath hold the rules found so far; a field without a line gets one made up.
+	// rulesByField and rulesByPath cache the rules looked up so far, including
+	// the rules generated for fields that fields.txt does not list.
 	rulesByField map[protoreflect.FieldDescriptor]*xdsfields.Rule
 	rulesByPath  map[string]*xdsfields.Rule
-	// plain are tallies without findings, by their counts.
+	// sharedUsage interns the results that have no unsupported fields, by their
+	// counts.
 	sharedUsage map[classCounts]*fieldUsage
 }
 
@@ -40,21 +43,25 @@ func newFieldCounter() *fieldCounter {
 	}
 }
 
-// tally is the census of one part of the configuration. It is immutable once taken.
+// A fieldUsage summarizes the fields that are set in one part of the
+// configuration. It is immutable.
 type fieldUsage struct {
 	counts classCounts
-	// found holds what is not honoured, in no order.
+	// unsupported lists the fields that are set but not supported.
 	unsupported []fieldOccurrence
 }
 
-// finding is a field that is not honoured: how often, and one value that it has.
+// A fieldOccurrence records how often an unsupported field is set, and one of
+// its values.
 type fieldOccurrence struct {
 	*xdsfields.Rule
 	count   int
 	example string
 }
 
-// refusedBy joins the refused fields of the parts of one resource, without those that somebody else refuses; nil if there is none.
+// failClosedError returns an error that lists the fields in ts that make their
+// resource fail closed, or nil if there are none. It omits fields whose rule is
+// enforced by other code, such as the route compiler.
 func failClosedError(ts ...*fieldUsage) error {
 	var errs []error
 	for _, t := range ts {
@@ -69,7 +76,7 @@ func failClosedError(ts ...*fieldUsage) error {
 	return errors.Join(errs...)
 }
 
-// sum is the tally of several parts.
+// sumUsage returns the combined field usage of several parts.
 func sumUsage(ts []*fieldUsage) *fieldUsage {
 	out := &fieldUsage{}
 	found := map[*xdsfields.Rule]int{}
@@ -89,14 +96,15 @@ func sumUsage(ts []*fieldUsage) *fieldUsage {
 	return out
 }
 
-// take counts what is set in messages, which d has decoded before where it could.
+// countFields returns the usage of the fields that are set in ms. It reuses the
+// extensions that d has already decoded.
 func (c *fieldCounter) countFields(d *anyDecoder, ms ...proto.Message) *fieldUsage {
 	w := fieldWalker{fieldCounter: c, decoder: d, unsupported: map[*xdsfields.Rule]*fieldOccurrence{}}
 	for _, m := range ms {
 		w.walkMessage(m.ProtoReflect())
 	}
 	t := &fieldUsage{counts: w.counts}
-	if len(w.unsupported) == 0 { // parts that are alike have many equal ones
+	if len(w.unsupported) == 0 { // similar parts often have equal counts
 		if shared := c.sharedUsage[t.counts]; shared != nil {
 			return shared
 		}
@@ -111,7 +119,7 @@ func (c *fieldCounter) countFields(d *anyDecoder, ms ...proto.Message) *fieldUsa
 	return t
 }
 
-// walker is one pass.
+// A fieldWalker holds the state of one [fieldCounter.countFields] call.
 type fieldWalker struct {
 	*fieldCounter
 	decoder     *anyDecoder
@@ -132,7 +140,7 @@ func (w *fieldWalker) recordField(r *xdsfields.Rule, example func() string) {
 	f.count++
 }
 
-// rule finds the rule of a field.
+// ruleForField returns the fields.txt rule for fd.
 func (c *fieldCounter) ruleForField(fd protoreflect.FieldDescriptor) *xdsfields.Rule {
 	r := c.rulesByField[fd]
 	if r == nil {
@@ -142,7 +150,8 @@ func (c *fieldCounter) ruleForField(fd protoreflect.FieldDescriptor) *xdsfields.
 	return r
 }
 
-// path finds the rule of what is no field of a message that is linked in.
+// ruleForPath returns the fields.txt rule for a path that has no field
+// descriptor, such as a member of a TypedStruct.
 func (c *fieldCounter) ruleForPath(path string, message protoreflect.FullName) *xdsfields.Rule {
 	if r := c.table.Rules[path]; r != nil {
 		return r
@@ -165,7 +174,7 @@ func (w *fieldWalker) walkMessage(m protoreflect.Message) {
 		return
 	}
 	if m.Descriptor().ParentFile().Package() == "google.protobuf" {
-		return // Duration, wrappers and the like are values
+		return // well-known types count as values
 	}
 	if u := m.GetUnknown(); len(u) > 0 {
 		w.recordField(w.ruleForPath(string(name)+".(fields of a newer API)", name), func() string {
@@ -191,7 +200,7 @@ func (w *fieldWalker) walkMessage(m protoreflect.Message) {
 	})
 }
 
-// below goes on into messages.
+// walkField counts the fields of the messages that the field fd contains.
 func (w *fieldWalker) walkField(fd protoreflect.FieldDescriptor, v protoreflect.Value) {
 	switch {
 	case fd.IsMap():
@@ -211,13 +220,14 @@ func (w *fieldWalker) walkField(fd protoreflect.FieldDescriptor, v protoreflect.
 	}
 }
 
-// any goes on into an extension. One that is not linked in counts by its type.
+// walkAny counts the fields of the extension in a. An extension whose type is
+// not linked in is counted once, under its type name.
 func (w *fieldWalker) walkAny(a *anypb.Any) {
 	if w.decoder.skipCounting[a] {
 		return
 	}
 	e, err := w.decoder.unpack(a)
-	if err != nil { // whoever compiles it says what is wrong
+	if err != nil { // reported when the extension is compiled
 		return
 	}
 	if r := w.table.TypeRules[e.Type]; r != nil {
@@ -238,10 +248,12 @@ func (w *fieldWalker) walkAny(a *anypb.Any) {
 	w.walkMessage(e.Message.ProtoReflect())
 }
 
-// perConnection is how fields.txt writes a list of headers of which one has a value that belongs to the connection.
+// perConnectionVariant is the value that fields.txt uses for a header list in
+// which some value differs for each connection.
 const perConnectionVariant = "(per connection)"
 
-// variant tells apart what fields.txt treats differently though it is no single value; "" for the ordinary.
+// listVariant returns the pseudo-value under which fields.txt classifies a
+// repeated field of m, or "" if the field's default rule applies.
 func listVariant(m proto.Message) string {
 	t, ok := m.(*tcpv3.TcpProxy_TunnelingConfig)
 	if !ok {
@@ -249,14 +261,15 @@ func listVariant(m proto.Message) string {
 	}
 	for _, h := range t.GetHeadersToAdd() {
 		f, err := parseFormatString(h.GetHeader().GetValue())
-		if err == nil && f.isPerConnection() { // an error refuses the listener by itself
+		if err == nil && f.isPerConnection() { // a parse error already fails the listener
 			return perConnectionVariant
 		}
 	}
 	return ""
 }
 
-// scalar renders a value as fields.txt writes it; "" if it is none.
+// formatScalar formats v as fields.txt writes values. It returns "" if v is not
+// a scalar.
 func formatScalar(fd protoreflect.FieldDescriptor, v protoreflect.Value) string {
 	if fd.IsList() || fd.IsMap() {
 		return ""
@@ -286,11 +299,12 @@ func formatScalar(fd protoreflect.FieldDescriptor, v protoreflect.Value) string 
 	}
 }
 
-// maxExample bounds the example value of a report.
+// maxExampleLen limits the length, in bytes, of an example value in a report.
 const maxExampleLen = 60
 
-// example renders a value for the report. Texts of messages that may carry secrets (TLS material, Wasm environments, data
-// sources, headers that are added) are not shown.
+// formatExample formats v as an example value for the report. It hides strings
+// in messages that may carry secrets: TLS material, Wasm environments, data
+// sources and added headers.
 func formatExample(fd protoreflect.FieldDescriptor, v protoreflect.Value) string {
 	if fd.Kind() == protoreflect.StringKind || fd.Kind() == protoreflect.BytesKind {
 		m := strings.ToLower(string(fd.ContainingMessage().FullName()))

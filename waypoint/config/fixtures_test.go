@@ -13,9 +13,15 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the expected output in testdata")
 
-// A fixture is prose, then sections. "== resources" is a YAML list of resources (with "samples" alone: what istiod sent);
-// "== program" is what Compile makes of them; "== report" what it has to say. A later pair of sections changes the resources
-// before it: a list item replaces the resource of its name.
+// TestFixtures runs the fixtures in testdata. A fixture starts with a
+// description, which is followed by sections:
+//   - "== resources" is a YAML list of resources. An item replaces any earlier
+//     resource with the same name.
+//   - "== samples" loads the resources captured from istiod.
+//   - "== program" is the expected compiled configuration.
+//   - "== report" is the expected report.
+//
+// The sections can be repeated to test a series of pushes.
 func TestFixtures(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {

@@ -17,7 +17,8 @@ import (
 	tcpv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
 )
 
-// isPath tells whether a listener forwards all that it gets as CONNECTs.
+// isTunnelForwarder reports whether l, whose only chain is c, is an internal
+// listener that forwards every connection as a CONNECT request.
 func isTunnelForwarder(l *listenerv3.Listener, c *listenerv3.FilterChain, d *anyDecoder) bool {
 	if l.GetInternalListener() == nil || l.GetFilterChainMatcher() != nil || l.GetDefaultFilterChain() != nil {
 		return false
@@ -31,8 +32,9 @@ func isTunnelForwarder(l *listenerv3.Listener, c *listenerv3.FilterChain, d *any
 	return err == nil && ok && tcp.GetTunnelingConfig() != nil
 }
 
-// compilePath compiles a listener that [isPath]. The cluster that it leads to is followed by [graph.follow]. baggage is what the proxy says
-// of itself where a filter asks for it.
+// compileForwarder compiles a listener for which [isTunnelForwarder] is true.
+// [resourceGraph.resolveForwarder] resolves its destination cluster later.
+// baggage describes this proxy, for filters that send it upstream.
 func (d *anyDecoder) compileForwarder(
 	l *listenerv3.Listener, c *listenerv3.FilterChain, baggage string,
 ) *tunnelForwarder {
@@ -45,7 +47,7 @@ func (d *anyDecoder) compileForwarder(
 			errs = append(errs, fmt.Errorf("listener_filters %q: %w", f.GetName(), err))
 		case e.Type == typeOriginalDst && f.GetFilterDisabled() == nil:
 			p.restoresOriginalDst = true
-		case e.Type == typeHTTPInspector: // nothing here asks what it saw
+		case e.Type == typeHTTPInspector: // its result is unused here
 		default:
 			errs = append(errs,
 				fmt.Errorf("listener_filters %q: %s is not supported on a listener that forwards to a tunnel",
@@ -86,7 +88,8 @@ func (d *anyDecoder) compileForwarder(
 	return p
 }
 
-// typePeerMetadata is a network filter that leaves the proxy's baggage in filter state, for a header of the CONNECT.
+// typePeerMetadata is the type of the network filter that stores the proxy's
+// baggage in filter state, for use in a CONNECT header.
 const typePeerMetadata = "envoy.extensions.network_filters.peer_metadata.Config"
 
 func (p *tunnelForwarder) addBaggage(e decodedAny, baggage string) {
@@ -98,7 +101,8 @@ func (p *tunnelForwarder) addBaggage(e decodedAny, baggage string) {
 	}
 }
 
-// addState takes over the entries of a set_filter_state filter.
+// addFilterState adds the entries of a set_filter_state filter to the
+// forwarder.
 func (p *tunnelForwarder) addFilterState(m *setstatev3.Config) error {
 	for _, v := range append(m.GetOnNewConnection(), m.GetOnDownstreamTlsHandshake()...) {
 		f, err := parseFormatString(v.GetFormatString().GetTextFormatSource().GetInlineString())
@@ -114,7 +118,8 @@ func (p *tunnelForwarder) addFilterState(m *setstatev3.Config) error {
 	return nil
 }
 
-// setTunnel compiles the terminal filter of a path.
+// compileTunneling compiles the forwarder's terminal tcp_proxy filter and its
+// tunneling_config.
 func (p *tunnelForwarder) compileTunneling(tcp *tcpv3.TcpProxy) error {
 	if tcp.GetCluster() == "" {
 		return errors.New("tcp_proxy: an internal listener can only forward to a single cluster")
@@ -137,7 +142,8 @@ func (p *tunnelForwarder) compileTunneling(tcp *tcpv3.TcpProxy) error {
 	return nil
 }
 
-// followListeners finds out what each internal listener does with a connection.
+// resolveInternalListeners records in listenerTargets how each internal
+// listener handles a connection.
 func (g *resourceGraph) resolveInternalListeners() {
 	for _, name := range slices.Sorted(maps.Keys(g.listeners)) {
 		switch ls := g.listeners[name]; {
@@ -149,8 +155,10 @@ func (g *resourceGraph) resolveInternalListeners() {
 	}
 }
 
-// follow returns the path that begins with a listener, with the cluster that this leads to, and so on. It is the path of last time if that was
-// made of the same. visiting are the listeners on the way here.
+// resolveForwarder returns the named tunnel forwarder with its destination
+// cluster, and any forwarders behind it, resolved. It returns the same pointer
+// as in the previous compilation if nothing has changed. visiting lists the
+// listeners already traversed, to detect loops.
 func (g *resourceGraph) resolveForwarder(name string, visiting []string) *tunnelForwarder {
 	if slices.Contains(visiting, name) {
 		cycle := append(slices.Clone(visiting), name)
@@ -182,7 +190,8 @@ func (g *resourceGraph) resolveForwarder(name string, visiting []string) *tunnel
 	return ls.forwarder
 }
 
-// lead looks up the cluster that a path names, and where the path goes from there.
+// resolveForwarderCluster looks up the destination cluster of p, and resolves
+// that cluster's endpoint to an address or another forwarder.
 func (g *resourceGraph) resolveForwarderCluster(p *tunnelForwarder, visiting []string) error {
 	to := &p.cluster
 	res, ok := g.res.Clusters[to.name]
@@ -229,7 +238,8 @@ func (g *resourceGraph) resolveForwarderCluster(p *tunnelForwarder, visiting []s
 	return nil
 }
 
-// onlyEndpoint returns the endpoint of a path's cluster: there is nobody to balance load within a path.
+// onlyEndpoint returns the single endpoint of a forwarder's cluster. Any other
+// number of endpoints is an error, because a forwarder does no load balancing.
 func onlyEndpoint(cla *endpointv3.ClusterLoadAssignment) (*endpointv3.LbEndpoint, error) {
 	var all []*endpointv3.LbEndpoint
 	for _, loc := range cla.GetEndpoints() {

@@ -13,31 +13,36 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 )
 
-// Names of Envoy's own, by which a restored original destination travels.
+// The metadata and filter state keys under which Envoy passes a restored
+// original destination.
 const (
 	originalDstNamespace   = "envoy.filters.listener.original_dst"
 	originalDstLocalKey    = "local"
 	originalDstOverrideKey = "envoy.network.transport_socket.original_dst_address"
 )
 
-// path is an internal listener whose chain forwards every connection to one cluster, as a CONNECT: connect_originate and
-// the two of double HBONE. It is compiled once and yields the hops of each endpoint that leads to it.
+// A tunnelForwarder is an internal listener whose chain forwards every
+// connection to one cluster as a CONNECT request. Examples are
+// connect_originate and the two listeners of double HBONE. It is compiled once,
+// and computes the hops of each endpoint that refers to it.
 type tunnelForwarder struct {
 	listenerName string
-	// err says why nothing can go this way.
+	// err, if non-nil, is the reason why the forwarder cannot be used.
 	err error
 
-	restoresOriginalDst bool // listener filter original_dst
+	restoresOriginalDst bool // has the original_dst listener filter
 	stateEntries        []filterStateEntry
 	authority           formatString
 	headers             []connectHeader
 	usePost             bool
-	wantsPeerInfo       bool // propagate_response_headers: only those that tell who is there are of use
+	// wantsPeerInfo is propagate_response_headers. Only the headers that
+	// identify the peer are used.
+	wantsPeerInfo bool
 
 	cluster forwarderCluster
 }
 
-// pathState is one entry of a set_filter_state filter.
+// A filterStateEntry is one entry of a set_filter_state filter.
 type filterStateEntry struct {
 	key           string
 	value         formatString
@@ -51,26 +56,28 @@ type connectHeader struct {
 	value formatString
 }
 
-// pathCluster is the cluster that a path leads to. It is for the original destination unless next or dial is set.
+// A forwarderCluster is the destination cluster of a tunnel forwarder. It
+// connects to the original destination unless nextForwarder or dialAddr is set.
 type forwarderCluster struct {
 	name          string
 	base          *clusterBase
 	socket        *transportSocket
-	nextForwarder *tunnelForwarder // of an internal endpoint
-	nextMetadata  *corev3.Metadata // of that endpoint
-	dialAddr      string           // a socket address
+	nextForwarder *tunnelForwarder // set for an internal endpoint
+	nextMetadata  *corev3.Metadata // metadata of the internal endpoint
+	dialAddr      string           // set for a socket endpoint
 
-	rawAssignment []byte // that has the endpoint
+	rawAssignment []byte // the EDS resource with the endpoint
 }
 
-// hops returns the way for one connection, outermost first.
+// computeHops returns the hops, outermost first, of a connection that enters
+// the forwarder with context e.
 func (p *tunnelForwarder) computeHops(e forwardContext) ([]compiled.Hop, error) {
 	if p.err != nil {
 		return nil, p.err
 	}
 	e.localAddr = netip.AddrPort{}
 	if p.restoresOriginalDst {
-		// Envoy: metadata first, then filter state.
+		// Like Envoy, try metadata first and then filter state.
 		s, ok := e.lookupMetadata(originalDstNamespace, originalDstLocalKey)
 		if !ok {
 			s = e.filterState[filter.OriginalDstLocalKey].value
@@ -101,7 +108,8 @@ func (p *tunnelForwarder) computeHops(e forwardContext) ([]compiled.Hop, error) 
 			continue
 		}
 		if !ok {
-			v = "" // the object's factory makes nothing of a value that is not there
+			// Envoy's object factory creates nothing from a missing value.
+			v = ""
 		}
 		e.filterState[s.key] = filterStateValue{v, s.transitive}
 		if s.shareUpstream {
@@ -123,7 +131,7 @@ func (p *tunnelForwarder) computeHops(e forwardContext) ([]compiled.Hop, error) 
 	}
 	for _, h := range p.headers {
 		v, ok := h.value.eval(&e)
-		if !ok { // "-", which Envoy would send, says nothing
+		if !ok { // omit it; Envoy would send "-"
 			continue
 		}
 		c.Headers = append(c.Headers, header.Field{Name: h.name, Value: v, ID: header.Lookup(h.name)})
@@ -134,7 +142,8 @@ func (p *tunnelForwarder) computeHops(e forwardContext) ([]compiled.Hop, error) 
 	}), nil
 }
 
-// reach returns the hops up to the path's cluster.
+// hopsToCluster returns the hops that reach the endpoint of the forwarder's
+// cluster. shared is the filter state that is passed upstream.
 func (p *tunnelForwarder) hopsToCluster(e forwardContext, shared map[string]filterStateValue) ([]compiled.Hop, error) {
 	c := &p.cluster
 	switch {
@@ -145,7 +154,8 @@ func (p *tunnelForwarder) hopsToCluster(e forwardContext, shared map[string]filt
 	case c.dialAddr != "":
 		return []compiled.Hop{{Dial: c.dialAddr}}, nil
 	}
-	// Envoy's order for ORIGINAL_DST: filter state, metadata, the restored local address.
+	// Envoy's precedence for ORIGINAL_DST is filter state, then metadata, then
+	// the restored local address.
 	dst := e.localAddr
 	if s, ok := originalDstFromMetadata(&e, c.base.originalDstConfig); ok {
 		a, err := netip.ParseAddrPort(s)

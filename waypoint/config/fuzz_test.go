@@ -16,7 +16,8 @@ import (
 	netrbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/rbac/v3"
 )
 
-// mutate flips, cuts, doubles and inserts bytes of one resource.
+// corruptResources randomly flips, deletes, duplicates or inserts bytes in up
+// to four resources of res.
 func corruptResources(res Resources, seed uint64) {
 	r := rand.New(rand.NewPCG(seed, 7))
 	sets := []ResourceSet{res.Listeners, res.Listeners, res.Clusters, res.Endpoints}
@@ -43,8 +44,8 @@ func corruptResources(res Resources, seed uint64) {
 	}
 }
 
-// FuzzCompile: whatever bytes come, Compile does not panic, and a chain that serves has an RBAC filter for every one that its
-// own bytes still hold.
+// FuzzCompile verifies that Compile does not panic on any input, and that every
+// chain that serves traffic has all the RBAC filters in its serialized form.
 func FuzzCompile(f *testing.F) {
 	for seed := range uint64(trialCount(300)) {
 		f.Add(seed, []byte{})
@@ -70,14 +71,15 @@ func FuzzCompile(f *testing.F) {
 		} {
 			for name, r := range set {
 				if m := NewMessage(typeURL); proto.Unmarshal(r.Raw, m) == nil {
-					validateUncached(name, m) // only: no panic
+					validateUncached(name, m) // must not panic
 				}
 			}
 		}
 	})
 }
 
-// checkChains counts RBAC filters in the bytes of each chain and in what was compiled of them.
+// checkRBACFiltersPresent verifies that each serving chain has as many compiled
+// RBAC filters as its serialized form contains.
 func checkRBACFiltersPresent(t *testing.T, res Resources, c *Compiler) {
 	for name, r := range res.Listeners {
 		_, raws, err := splitRawListener(r.Raw)
@@ -135,7 +137,8 @@ func checkRBACFiltersPresent(t *testing.T, res Resources, c *Compiler) {
 	}
 }
 
-// checkUnusable: what is refused cannot be used by someone who does not look.
+// checkFailedPartsUnusable verifies that a part that fails closed cannot serve
+// traffic even if a caller forgets to check its ConfigErr.
 func checkFailedPartsUnusable(t *testing.T, p *compiled.Config) {
 	for _, c := range p.Clusters {
 		for _, ep := range c.Endpoints {

@@ -28,8 +28,11 @@ import (
 
 const modulePath = "github.com/gowaypoint/gowaypoint/"
 
-// A field is honoured only if the package that its line names reads it: calls its getter, selects it, or asks for the type of
-// its oneof. The packages are type-checked, so a getter of the same name in another message does not count.
+// TestSupportedFieldsAreReadByListedPackage verifies that each supported field
+// is read by the package that fields.txt names for it. Reading means calling
+// the getter, selecting the field, or referring to its oneof type. The packages
+// are type-checked, so a getter of the same name on another message does not
+// count.
 func TestSupportedFieldsAreReadByListedPackage(t *testing.T) {
 	l := getPackageIndex(t)
 	for _, path := range slices.Sorted(maps.Keys(xdsfields.Load().Rules)) {
@@ -48,7 +51,7 @@ func TestSupportedFieldsAreReadByListedPackage(t *testing.T) {
 			continue
 		}
 		if path == "envoy.config.listener.v3.Listener.filter_chains" {
-			continue // splitListener takes them out of the bytes
+			continue // splitListener reads the wire format
 		}
 		dirs, err := l.readerPackages(where)
 		if err != nil {
@@ -68,8 +71,10 @@ func TestSupportedFieldsAreReadByListedPackage(t *testing.T) {
 	}
 }
 
-// readers are the packages that may read a field for the package that the line names: that one, and those of ours that it
-// imports. What is compiled into package program is read here.
+// readerPackages returns the packages that may read a field whose location in
+// fields.txt is where. These are the named package and the packages of this
+// module that it imports. Fields that end up in the compiled configuration are
+// read by package config.
 func (l *packageIndex) readerPackages(where string) ([]string, error) {
 	kind, name, scoped := strings.Cut(where, ":")
 	if !scoped {
@@ -88,7 +93,8 @@ func (l *packageIndex) readerPackages(where string) ([]string, error) {
 	return nil, fmt.Errorf("%q names no package", where)
 }
 
-// goNames are the Go identifiers by which the field of a message may be read, as reads has them.
+// fieldAccessorNames returns the Go identifiers through which the protobuf
+// field at path can be read, in the format of usedNames.
 func fieldAccessorNames(path string) ([]string, error) {
 	i := strings.LastIndexByte(path, '.')
 	mt, err := protoregistry.GlobalTypes.FindMessageByName(protoreflect.FullName(path[:i]))
@@ -112,7 +118,8 @@ func fieldAccessorNames(path string) ([]string, error) {
 	return nil, errors.New("no Go field")
 }
 
-// tagged finds the struct field of a protobuf field.
+// findTaggedField returns the name of the struct field of t that represents the
+// given protobuf field.
 func findTaggedField(t reflect.Type, field string) (string, bool) {
 	for i := range t.NumField() {
 		if slices.Contains(strings.Split(t.Field(i).Tag.Get("protobuf"), ","), "name="+field) {
@@ -122,10 +129,12 @@ func findTaggedField(t reflect.Type, field string) (string, bool) {
 	return "", false
 }
 
-// loaded is our packages, type-checked.
+// A packageIndex holds the results of type-checking this module's packages.
 type packageIndex struct {
 	imports map[string][]string
-	// reads has "import path.Type.Method", "import path.Type.Field" and "import path.Type", by the package that uses it.
+	// usedNames maps each package to the identifiers that it uses, in the forms
+	// "import path.Type.Method", "import path.Type.Field" and "import
+	// path.Type".
 	usedNames map[string]map[string]bool
 }
 
@@ -142,12 +151,13 @@ func getPackageIndex(t *testing.T) *packageIndex {
 	return cachedPackageIndex
 }
 
-// packages is loaded once for all tests, which run one after the other.
+// cachedPackageIndex is loaded once for all tests, which run sequentially.
 var cachedPackageIndex *packageIndex
 
 func loadPackages(t *testing.T) *packageIndex {
 	t.Helper()
-	// Compiled as make test does it, which has done most of it by now.
+	// Use the same flags as make test, so that most packages are already in the
+	// build cache.
 	cmd := exec.Command("go", "list", "-gcflags=all=-dwarf=false", "-export", "-deps",
 		"-json=ImportPath,Dir,Export,GoFiles,Imports",
 		modulePath+"waypoint/...", modulePath+"telemetry/...")
@@ -180,7 +190,8 @@ func loadPackages(t *testing.T) *packageIndex {
 	return l
 }
 
-// closure is a package and those of ours that it imports, directly or not.
+// importClosure returns path and all packages of this module that it imports,
+// directly or indirectly.
 func (l *packageIndex) importClosure(path string) ([]string, error) {
 	if l.usedNames[path] == nil {
 		return nil, fmt.Errorf("there is no package %s", path)
@@ -196,7 +207,8 @@ func (l *packageIndex) importClosure(path string) ([]string, error) {
 	return out, nil
 }
 
-// uses collects what a package uses of others' types.
+// collectUsedNames returns the types that package p refers to, and the fields
+// and methods that it reads.
 func collectUsedNames(t *testing.T, fset *token.FileSet, imp types.Importer, p *goListPackage) map[string]bool {
 	t.Helper()
 	var files []*ast.File
@@ -216,7 +228,7 @@ func collectUsedNames(t *testing.T, fset *token.FileSet, imp types.Importer, p *
 		t.Fatal(err)
 	}
 	assigned := map[*ast.SelectorExpr]bool{}
-	passed := map[types.Type][]types.Type{} // by the type of a parameter, those of its arguments
+	passed := map[types.Type][]types.Type{} // argument types by parameter type
 	for _, f := range files {
 		ast.Inspect(f, func(n ast.Node) bool {
 			if call, ok := n.(*ast.CallExpr); ok {
@@ -243,7 +255,9 @@ func collectUsedNames(t *testing.T, fset *token.FileSet, imp types.Importer, p *
 		if assigned[e] {
 			continue
 		}
-		for _, recv := range append(passed[s.Recv()], s.Recv()) { // a getter of an interface is that of the messages that are passed as one
+		// A getter called on an interface counts for every message passed as
+		// that interface.
+		for _, recv := range append(passed[s.Recv()], s.Recv()) {
 			if ptr, ok := recv.(*types.Pointer); ok {
 				recv = ptr.Elem()
 			}

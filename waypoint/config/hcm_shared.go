@@ -10,15 +10,18 @@ import (
 
 const typeHCM = "envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager"
 
-// routeFields are what an http_connection_manager has of its own where a listener has one for each of many services: istiod gives
-// all services of a port the same filters, tracing and options, unless a policy is about one of them.
+// routeFields are the http_connection_manager fields that differ between
+// Services. istiod gives all Services on a port the same filters, tracing and
+// options, unless a policy targets one of them.
 var routeFields = fieldNumbers(&hcmv3.HttpConnectionManager{}, "rds", "route_config", "scoped_routes")
 
-// common is what parts that are compiled in one go may have in common, by its bytes. It is made anew for each: what it holds lives
-// as long as the parts.
+// sharedParts caches, by their serialized bytes, the parts that several chains
+// or clusters of one compilation have in common. Each compilation starts with
+// an empty cache, so the entries live only as long as the parts that use them.
 type sharedParts struct {
-	// managers have compiled an http_connection_manager without its routes, once for all chains that have the same. Its filters, loggers
-	// and tracer serve all of them.
+	// managers holds each distinct http_connection_manager, compiled without
+	// its routes. All chains with that manager share its filters, loggers and
+	// tracer.
 	managers map[string]*chainCompiler
 	clusters map[string]*clusterBase
 	fieldSplitter
@@ -28,7 +31,8 @@ func newSharedParts() *sharedParts {
 	return &sharedParts{managers: map[string]*chainCompiler{}, clusters: map[string]*clusterBase{}}
 }
 
-// manager maps an http_connection_manager that is still serialised.
+// compileManager compiles the serialized http_connection_manager raw into the
+// chain. The chain receives a copy of the shared manager with its own routes.
 func (c *chainCompiler) compileManager(raw []byte) {
 	routeBytes, rest, err := c.reader.shared.split(raw, routeFields)
 	if err != nil {
@@ -61,7 +65,9 @@ func (c *chainCompiler) compileManager(raw []byte) {
 	c.extraMessages = append(c.extraMessages, routes)
 }
 
-// compileManager returns a compiler of its own, which has collected what is to be said of the manager.
+// compileSharedManager compiles a serialized http_connection_manager that has
+// no routes. It returns a new chainCompiler that holds the result along with
+// its errors, notes and field usage.
 func (c *chainCompiler) compileSharedManager(raw []byte) *chainCompiler {
 	x := &chainCompiler{
 		anyDecoder: newAnyDecoder(), reader: &inputReader{resourceGraph: c.reader.resourceGraph},
@@ -74,6 +80,8 @@ func (c *chainCompiler) compileSharedManager(raw []byte) *chainCompiler {
 	}
 	x.compileManagerOptions(manager)
 	x.chain.usage = []*fieldUsage{c.reader.counter.countFields(x.anyDecoder, append(x.extraMessages, manager)...)}
-	x.anyDecoder, x.extraMessages = nil, nil // thousands of services may have a manager each: what was decoded can go
+	// Release the decoded messages, because thousands of Services may each have
+	// a manager.
+	x.anyDecoder, x.extraMessages = nil, nil
 	return x
 }

@@ -11,8 +11,11 @@ import (
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 )
 
-// headerCase reads header_key_format: how names are written in HTTP/1.1. istiod sends preserve_case for both sides with ProxyConfig's
-// proxyHeaders.preserveHttp1HeaderCase. Another formatter is reported by the census, and names are written in lower case.
+// compileHeaderCase compiles header_key_format, which sets the casing of header
+// names in HTTP/1.1. istiod sends preserve_case for both upstream and
+// downstream if ProxyConfig sets proxyHeaders.preserveHttp1HeaderCase. Any
+// other stateful formatter is reported as unsupported, and names are written in
+// lower case.
 func (d *anyDecoder) compileHeaderCase(o *corev3.Http1ProtocolOptions) header.CaseFormat {
 	switch f := o.GetHeaderKeyFormat().GetHeaderFormat().(type) {
 	case *corev3.Http1ProtocolOptions_HeaderKeyFormat_ProperCaseWords_:
@@ -27,7 +30,8 @@ func (d *anyDecoder) compileHeaderCase(o *corev3.Http1ProtocolOptions) header.Ca
 	return header.CaseFormat{}
 }
 
-// http1Requests compiles the options that change how HTTP/1.1 requests are parsed.
+// compileHTTP1Options compiles the options that change how HTTP/1.1 requests
+// are parsed.
 func (c *chainCompiler) compileHTTP1Options(o *corev3.Http1ProtocolOptions, h *compiled.HTTPManager) {
 	h.RejectAbsoluteURL = !xdsvalue.Or(o.GetAllowAbsoluteUrl(), true)
 	if patterns := o.GetIgnoreHttp_11Upgrade(); len(patterns) > 0 {

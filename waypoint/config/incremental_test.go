@@ -18,7 +18,8 @@ import (
 
 const hello5000 = "inbound-vip|5000|http|helloworld.default.svc.cluster.local"
 
-// edit decodes a resource, changes it and puts it back.
+// editResource decodes the named resource of set, applies change, and stores
+// the result in set.
 func editResource[T proto.Message](t testing.TB, set ResourceSet, name string, into T, change func(T)) {
 	t.Helper()
 	if err := proto.Unmarshal(set[name].Raw, into); err != nil {
@@ -46,7 +47,8 @@ func chainsByName(p *compiled.Config) map[string]*compiled.Chain {
 	return out
 }
 
-// A push makes anew what it touches. Everything else in the Program is the same pointer as before.
+// TestPushRecompilesOnlyAffectedParts verifies that a push recompiles the parts
+// that it affects, and that all other parts keep their pointers.
 func TestPushRecompilesOnlyAffectedParts(t *testing.T) {
 	const service7000, service9000 = "inbound-vip|7000|http|helloworld.default.svc.cluster.local",
 		"inbound-vip|9000|tcp|helloworld.default.svc.cluster.local"
@@ -76,7 +78,7 @@ func TestPushRecompilesOnlyAffectedParts(t *testing.T) {
 					}
 				}
 			})
-		}, []string{"chain " + hello5000, "cluster main_internal"}}, // the cluster leads to the listener
+		}, []string{"chain " + hello5000, "cluster main_internal"}}, // The cluster refers to the listener.
 		{"tunnels lead to another port", TypeCluster, "connect_originate", func(s ResourceSet) {
 			editResource(t, s, "connect_originate", &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
 				m.GetOriginalDstLbConfig().UpstreamPortOverride.Value = 15009
@@ -127,7 +129,8 @@ func TestPushRecompilesOnlyAffectedParts(t *testing.T) {
 	}
 }
 
-// anew names the parts of b that are not the same pointers in a.
+// recompiledParts returns the names of the parts of b that have different
+// pointers in a.
 func recompiledParts(a, b *compiled.Config) []string {
 	var out []string
 	old, now := chainsByName(a), chainsByName(b)
@@ -163,7 +166,7 @@ func TestClusterWarmsWithAssignment(t *testing.T) {
 	if p, _ = c.Compile(res); !p.Clusters[hello5000].Warm || len(p.Clusters[hello5000].Endpoints) != 2 {
 		t.Error("not warm with endpoints")
 	}
-	res.Endpoints[hello5000] = Resource{Raw: []byte{}} // an empty assignment takes the place of a removal
+	res.Endpoints[hello5000] = Resource{Raw: []byte{}} // sent instead of a removal
 	if p, _ = c.Compile(res); !p.Clusters[hello5000].Warm || len(p.Clusters[hello5000].Endpoints) != 0 {
 		t.Error("an empty assignment is one")
 	}

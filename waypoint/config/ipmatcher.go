@@ -17,31 +17,37 @@ const typeIPMatcher = "xds.type.matcher.v3.IPMatcher"
 
 var rangeMatchersField = fieldNumbers(&matcherv3.IPMatcher{}, "range_matchers")[0]
 
-// compiledRange is a range of an IPMatcher. istiod sends one for each service.
+// A compiledRange is one compiled range matcher of an IPMatcher. istiod sends
+// one for each Service.
 type compiledRange struct {
-	raw      string // what it is known by: a digest of each range would take a fifth of the time in which a service is added
+	// raw is the cache key. Computing a digest of each range instead would take
+	// a fifth of the time needed to add a Service.
+	raw      string
 	prefixes []prefixMatch
 	err      error
-	// leads are the chains that its leaves name, nil where there was none.
+	// chainRefs lists the filter chains that the range's leaves name.
 	chainRefs  []chainRef
 	leafErrors []string
 	usage      *fieldUsage
 }
 
-// lead is a name and the chain that it led to, nil if there was none.
+// A chainRef is a filter chain name and the chain that it resolved to, which is
+// nil if there was none.
 type chainRef struct {
 	name  string
 	chain *compiledChain
 }
 
-// addressRange is one prefix of an IPMatcher.
+// A prefixMatch is one CIDR prefix of an IPMatcher and the port match that it
+// selects.
 type prefixMatch struct {
 	prefix    netip.Prefix
 	exclusive bool
 	ports     *compiled.PortMatch
 }
 
-// ipMatcher returns the serialised IPMatcher that an Any holds.
+// rawIPMatcher returns the serialized IPMatcher in a, unwrapping a TypedStruct
+// if necessary.
 func (m *matcherCompiler) rawIPMatcher(a *anypb.Any) ([]byte, error) {
 	if typeName(a.GetTypeUrl()) == typeIPMatcher {
 		return a.GetValue(), nil
@@ -53,7 +59,8 @@ func (m *matcherCompiler) rawIPMatcher(a *anypb.Any) ([]byte, error) {
 	return proto.Marshal(ips)
 }
 
-// ranges compiles an IPMatcher, range by range. What is in its Any is counted here.
+// compileIPMatcher compiles the IPMatcher in packed one range at a time, and
+// returns all of its prefixes. It also counts the matcher's fields.
 func (m *matcherCompiler) compileIPMatcher(packed *anypb.Any) ([]prefixMatch, error) {
 	raw, err := m.rawIPMatcher(packed)
 	if err != nil {
@@ -74,7 +81,7 @@ func (m *matcherCompiler) compileIPMatcher(packed *anypb.Any) ([]prefixMatch, er
 		n++
 	})
 	if err == nil {
-		// What stands beside the ranges counts, and that there are ranges.
+		// Count the other fields, and count range_matchers itself once.
 		ips := &matcherv3.IPMatcher{}
 		if err = proto.Unmarshal(rest, ips); err == nil {
 			if n > 0 {
@@ -89,7 +96,8 @@ func (m *matcherCompiler) compileIPMatcher(packed *anypb.Any) ([]prefixMatch, er
 	return all, failed
 }
 
-// oneRange returns the range of before if it would come out the same, and compiles it if not.
+// reuseOrCompileRange returns the compiled form of the serialized range raw. It
+// reuses the previous compilation's result if that is still correct.
 func (m *matcherCompiler) reuseOrCompileRange(raw []byte) *compiledRange {
 	r := m.prevRanges.find(raw)
 	if r == nil || !m.chainRefsUnchanged(r) {
@@ -100,10 +108,12 @@ func (m *matcherCompiler) reuseOrCompileRange(raw []byte) *compiledRange {
 	return r
 }
 
-// holds tells whether the names in a range lead where they did.
+// chainRefsUnchanged reports whether the chain names in r still resolve to the
+// same chains.
 func (m *matcherCompiler) chainRefsUnchanged(r *compiledRange) bool {
 	for _, l := range r.chainRefs {
-		// A chain that is still in use is what its name leads to, unless another has that name as well.
+		// If the chain is still in the listener and names are unique, its name
+		// must resolve to it.
 		if l.chain != nil && m.uniqueNames && l.chain.listener == m.listener {
 			continue
 		}
@@ -133,7 +143,9 @@ func (m *matcherCompiler) compileRange(raw []byte) *compiledRange {
 	return r
 }
 
-// single makes a table of addresses, which istiod sends for services. It returns nil if one is a prefix, or is there twice.
+// buildExactTable is the fast path of [buildAddressTable] for single addresses,
+// which istiod sends for Services. It returns nil if all contains a wider
+// prefix or a duplicate address.
 func buildExactTable(all []prefixMatch, fallback *compiled.PortMatch) *compiled.AddressTable {
 	out := compiled.NewAddressTable(len(all))
 	for _, r := range all {
@@ -144,13 +156,16 @@ func buildExactTable(all []prefixMatch, fallback *compiled.PortMatch) *compiled.
 	return out
 }
 
-// fallThrough makes a table in which each prefix has what it leads to, completed by what the shorter prefixes around it, and finally no
-// prefix at all, lead to.
+// buildAddressTable builds the address table for the prefixes in all. The match
+// of each prefix falls back to the matches of the shorter, non-exclusive
+// prefixes that contain it, and finally to fallback.
 func buildAddressTable(all []prefixMatch, fallback *compiled.PortMatch) *compiled.AddressTable {
 	if out := buildExactTable(all, fallback); out != nil {
 		return out
 	}
-	// own is what the ranges with a prefix lead to; inherited is the same for longer prefixes, without the exclusive ones.
+	// own is the merged match of all ranges with a given prefix. inherited is
+	// the match that longer prefixes fall back to, which omits exclusive
+	// ranges.
 	type matches struct{ own, inherited *compiled.PortMatch }
 	byPrefix := make(map[netip.Prefix]matches, len(all))
 	var lengths []int

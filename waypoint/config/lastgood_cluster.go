@@ -14,31 +14,44 @@ import (
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 )
 
-// # A cluster that cannot be honoured
+// # Unsupported cluster updates
 //
-// It stays as it was, and still gets new endpoints. But what protects the way to them is never held back: TLS, and whose name the server's certificate
-// has to have, are those of the newest version. If that cannot be read, the cluster refuses.
+// A cluster whose newest version is unsupported keeps its previous version and
+// still receives new endpoints. Its security settings are never held back: TLS
+// and the expected name in the server's certificate always follow the newest
+// version. If those settings cannot be compiled, the cluster fails closed.
 //
-// A cluster whose TLS needs a secret that is not there stays as it was until the secret comes. If its newest version protects more, that is for
-// secretWait at most; then it is in force, and nobody gets a connection without the secret.
+// A cluster whose TLS settings need a missing secret keeps its previous version
+// until the secret arrives. If the newest version changes the security
+// settings, the wait is limited to secretWaitTimeout. The newest version then
+// becomes active, and connections fail until the secret arrives.
 
-// secretWait is how long Envoy waits for a secret (initial_fetch_timeout).
+// secretWaitTimeout is how long Envoy waits for a secret
+// (initial_fetch_timeout).
 const secretWaitTimeout = 15 * time.Second
 
-// heldCluster is why a cluster is not the newest version of its name.
+// lastGoodState records why a cluster uses its last good version instead of the
+// newest one.
 type lastGoodState struct {
-	reason         error
-	activeSecrets  []SecretRef // those of the version in force
-	awaitedSecrets []SecretRef // the newest version is good, and comes into force when these are there,
-	deadline       time.Time   // or at this time; zero: at none
+	reason        error
+	activeSecrets []SecretRef // needed by the active version
+	// awaitedSecrets is set if the newest version is valid and becomes active
+	// once these secrets arrive.
+	awaitedSecrets []SecretRef
+	// deadline is when the newest version becomes active even without its
+	// secrets. Zero means never.
+	deadline time.Time
 }
 
-// over tells whether the newest version comes into force without its secrets.
+// isExpired reports whether the wait has timed out, so that the newest version
+// becomes active without its secrets.
 func (h *lastGoodState) isExpired() bool {
 	return !h.deadline.IsZero() && !time.Now().Before(h.deadline)
 }
 
-// holdCluster returns the cluster that is to be in force: b, or last if that is good and b is not.
+// selectClusterVersion returns the version of a cluster to activate. That is
+// the newest version b, unless b is unsupported or lacks secrets and the
+// previous version last is usable.
 func (g *resourceGraph) selectClusterVersion(last, b *clusterBase) *clusterBase {
 	if last.template.ConfigErr != nil || g.disableLastGood {
 		return b
@@ -56,7 +69,9 @@ func (g *resourceGraph) selectClusterVersion(last, b *clusterBase) *clusterBase 
 		}
 		if last.securityKey() != b.securityKey() {
 			h.deadline = time.Now().Add(secretWaitTimeout)
-			if last.lastGood != nil && !last.lastGood.deadline.IsZero() { // for another version, but as unprotected
+			// A further update does not extend the wait, because the old
+			// security settings are still active.
+			if last.lastGood != nil && !last.lastGood.deadline.IsZero() {
 				h.deadline = last.lastGood.deadline
 			}
 			if h.isExpired() {
@@ -67,7 +82,7 @@ func (g *resourceGraph) selectClusterVersion(last, b *clusterBase) *clusterBase 
 	}
 	out.lastGood, out.usage = h, b.usage
 	out.secrets = slices.Clone(h.activeSecrets)
-	for _, s := range b.secrets { // they are asked for, so that it need not wait for long
+	for _, s := range b.secrets { // request them, to keep the wait short
 		if !slices.Contains(out.secrets, s) {
 			out.secrets = append(out.secrets, s)
 		}
@@ -75,7 +90,8 @@ func (g *resourceGraph) selectClusterVersion(last, b *clusterBase) *clusterBase 
 	return &out
 }
 
-// protectAs makes b protect the way to its endpoints as the newest version wants it. false: what that wants is not known.
+// adoptSecurity replaces the upstream security settings of b with those of
+// newest. It returns false if the settings of newest could not be compiled.
 func (b *clusterBase) adoptSecurity(newest *clusterBase) bool {
 	if newest.securityUnknown {
 		return false
@@ -95,7 +111,9 @@ func (b *clusterBase) adoptSecurity(newest *clusterBase) bool {
 	return true
 }
 
-// protection is equal for clusters that protect the way to their endpoints in the same way. Which certificate this proxy shows is no part of it.
+// securityKey returns a string that is equal for clusters with the same
+// upstream security settings. It excludes the client certificate that the proxy
+// presents.
 func (b *clusterBase) securityKey() string {
 	var s strings.Builder
 	writeHops := func(hops []compiled.Hop) {
@@ -114,13 +132,14 @@ func (b *clusterBase) securityKey() string {
 		b.template.SNIHeader)
 	writeHops(b.defaultSocket.hops)
 	for _, m := range b.socketMatches {
-		fmt.Fprintf(&s, "|%q ", m.criteria) // in the order of its keys
+		fmt.Fprintf(&s, "|%q ", m.criteria) // fmt sorts the map keys
 		writeHops(m.hops)
 	}
 	return s.String()
 }
 
-// needs returns the secrets of the version in force.
+// activeSecrets returns the secrets that the active version of the cluster
+// needs.
 func (b *clusterBase) activeSecrets() []SecretRef {
 	if b.lastGood != nil {
 		return b.lastGood.activeSecrets
@@ -128,7 +147,8 @@ func (b *clusterBase) activeSecrets() []SecretRef {
 	return b.secrets
 }
 
-// missing says which secrets are not there.
+// checkSecrets returns an error that lists the missing secrets, or nil if all
+// are available.
 func (g *resourceGraph) checkSecrets(secrets []SecretRef) error {
 	if g.opt.CheckSecret == nil {
 		return nil
@@ -142,15 +162,16 @@ func (g *resourceGraph) checkSecrets(secrets []SecretRef) error {
 	return errors.Join(errs...)
 }
 
-// secretsCame tells whether a cluster has waited for secrets that are there by now, or for long enough.
+// isSecretWaitOver reports whether the cluster b was waiting for secrets and
+// they have now arrived, or the wait has timed out.
 func (g *resourceGraph) isSecretWaitOver(b *clusterBase) bool {
 	return b.lastGood != nil && len(b.lastGood.awaitedSecrets) > 0 &&
 		(b.lastGood.isExpired() || g.checkSecrets(b.lastGood.awaitedSecrets) == nil)
 }
 
-// Waits returns when the next wait of a cluster for its secrets, or of a warming
-// chain, times out. The caller must compile again at that time. It returns the
-// zero time if nothing is waiting.
+// NextDeadline returns when the next wait of a cluster for its secrets, or of a
+// warming chain, times out. The caller must compile again at that time. It
+// returns the zero time if nothing is waiting.
 func (c *Compiler) NextDeadline() time.Time {
 	next := c.nextWarmingDeadline
 	for name := range c.awaitingSecrets {

@@ -19,7 +19,8 @@ import (
 	metadatav3 "github.com/envoyproxy/go-control-plane/envoy/type/metadata/v3"
 )
 
-// lastGood returns the report's one part that is held back.
+// requireLastGood verifies that r lists exactly one unapplied part and that it
+// uses its last good version. It returns that part.
 func requireLastGood(t *testing.T, r *Report) UnappliedResource {
 	t.Helper()
 	if len(r.Unapplied) != 1 || !r.Unapplied[0].UsesLastGood || r.Unapplied[0].Reason == "" {
@@ -28,7 +29,9 @@ func requireLastGood(t *testing.T, r *Report) UnappliedResource {
 	return r.Unapplied[0]
 }
 
-// A cluster that cannot be honoured stays as it was, and gets new endpoints even so.
+// TestUnsupportedClusterKeepsLastGoodVersion verifies that a cluster with an
+// unsupported update keeps its previous version and still receives new
+// endpoints.
 func TestUnsupportedClusterKeepsLastGoodVersion(t *testing.T) {
 	c, res := New(fakeOptions()), loadSamples(t)
 	good, _ := c.Compile(res)
@@ -55,7 +58,8 @@ func TestUnsupportedClusterKeepsLastGoodVersion(t *testing.T) {
 	}
 }
 
-// A cluster whose newest version needs a secret that is missing stays as it was until the secret comes.
+// TestClusterWaitsForItsSecret verifies that a cluster whose newest version
+// needs a missing secret keeps its previous version until the secret arrives.
 func TestClusterWaitsForItsSecret(t *testing.T) {
 	available := false
 	o := fakeOptions()
@@ -93,15 +97,17 @@ func TestClusterWaitsForItsSecret(t *testing.T) {
 	available = true
 	p, report = c.CompileChanged(res, Changes{}), c.Report()
 	checkFaultsComplete(t, c)
-	// The endpoints' part of it is bad in another way: this TLS context takes the place of the one that tells the tunnel where to go.
+	// The endpoints now fail for an unrelated reason: this TLS socket replaces
+	// the socket that passes their destination to the tunnel.
 	if slices.ContainsFunc(report.Unapplied, func(b UnappliedResource) bool { return b.UsesLastGood }) ||
 		p.Clusters[hello5000] == held {
 		t.Errorf("the secret has come: %+v", report.Unapplied)
 	}
 }
 
-// An option of a listener that cannot be honoured could refuse connections: it holds for all that the listener serves, also where another one served
-// before. istiod is told.
+// TestUnsupportedListenerFailsClosed verifies that an unsupported listener
+// option fails the whole listener even if an earlier version worked, because
+// the option might deny connections. istiod is notified.
 func TestUnsupportedListenerFailsClosed(t *testing.T) {
 	typo := &listenerv3.ListenerFilter{
 		Name:       "typo",
@@ -126,7 +132,9 @@ func TestUnsupportedListenerFailsClosed(t *testing.T) {
 	}
 }
 
-// The cluster at the end of a tunnel is not asked for by name: when its secret comes, the endpoints behind the tunnel follow.
+// TestTunnelWaitsForItsSecret verifies that endpoints behind a tunnel forwarder
+// are updated when the secret of the forwarder's cluster arrives, although no
+// change names them.
 func TestTunnelWaitsForItsSecret(t *testing.T) {
 	available := false
 	o := fakeOptions()
@@ -164,7 +172,8 @@ func TestTunnelWaitsForItsSecret(t *testing.T) {
 	}
 }
 
-// originate makes a cluster of the samples speak TLS that needs a client certificate.
+// setClientCertificate makes the hello5000 cluster originate TLS with the
+// client certificate in the named secret.
 func setClientCertificate(t *testing.T, res Resources, certificate string) {
 	editResource(t, res.Clusters, hello5000, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
 		inner := mustAny(t, &tlsv3.UpstreamTlsContext{CommonTlsContext: &tlsv3.CommonTlsContext{
@@ -186,7 +195,8 @@ func setClientCertificate(t *testing.T, res Resources, certificate string) {
 	})
 }
 
-// asks is what the last hop to the cluster's endpoints asks for by name; nil: it is plain text.
+// lastHopSecrets returns the secrets that the last hop to the first hello5000
+// endpoint needs. It returns nil if that hop is not TLS.
 func lastHopSecrets(p *compiled.Config) []string {
 	hops := p.Clusters[hello5000].Endpoints[0].Hops
 	if t := hops[len(hops)-1].TLS; t != nil {
@@ -195,8 +205,9 @@ func lastHopSecrets(p *compiled.Config) []string {
 	return nil
 }
 
-// What protects the way to endpoints is held back for its secret as long as Envoy would wait for that, and no longer. Where only the certificate changes
-// that this proxy shows, the old one does.
+// TestSecretWaitTimesOut verifies that a change of security settings waits for
+// its secret only as long as Envoy would. If only the client certificate
+// changes, the old certificate stays in use without a deadline.
 func TestSecretWaitTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := fakeOptions()
@@ -218,7 +229,7 @@ func TestSecretWaitTimesOut(t *testing.T) {
 		}
 		wait := time.Until(c.NextDeadline())
 		time.Sleep(wait / 2)
-		setClientCertificate(t, res, "missing too") // does not begin the wait anew
+		setClientCertificate(t, res, "missing too") // does not restart the wait
 		push()
 		if time.Sleep(wait / 2); !c.NextDeadline().Equal(time.Now()) {
 			t.Errorf("the wait ends in %v", time.Until(c.NextDeadline()))
@@ -239,7 +250,8 @@ func TestSecretWaitTimesOut(t *testing.T) {
 	})
 }
 
-// A cluster that cannot be honoured stays as it was, but for what protects the way to its endpoints.
+// TestLastGoodClusterUsesNewestTLS verifies that a cluster that keeps its last
+// good version still adopts the newest security settings.
 func TestLastGoodClusterUsesNewestTLS(t *testing.T) {
 	c, res := New(fakeOptions()), loadSamples(t)
 	c.Compile(res)

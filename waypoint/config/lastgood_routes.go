@@ -14,20 +14,29 @@ import (
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 )
 
-// # What cannot be honoured
+// # Unsupported and invalid configuration
 //
-// A push gives what a waypoint gives that starts with it. No filter, option or route of the configuration before goes on, so nobody gets through
-// whom a fresh waypoint would refuse. What cannot be honoured refuses by itself: a route the requests that come to it, anything else its chain or
-// listener. All that is beside it is in force. What is known to decide nothing is left out.
+// A push produces the same result as starting a new waypoint with that
+// configuration. No filter, option or route of the previous configuration stays
+// active, so no request is allowed that a new waypoint would deny. Unsupported
+// configuration fails closed in the smallest possible scope: a route fails only
+// the requests that match it, and anything else fails its chain or listener.
+// The rest of the push becomes active. Configuration that is known not to
+// affect access decisions is skipped.
 //
-// One mistake takes nothing down: a route whose match is not valid, such as a regular expression with a typing error. Envoy would not take it
-// either, and goes on with the routes that it has. So does the chain, with all else that is new in it, if its valid routes are those from before
-// and some that answer by themselves: then it forwards no request that Envoy would not. Otherwise the chain refuses.
+// There is one exception for chains: a route with an invalid match, such as a
+// mistyped regular expression. Envoy rejects such an update and keeps its
+// current routes. The chain does the same, and applies the rest of its update,
+// provided that its valid routes are the previous routes plus direct responses.
+// It then forwards no request that Envoy would not forward. Otherwise the chain
+// fails closed.
 //
-// Clusters stay as they were while their newest version cannot be honoured: see holdcluster.go.
+// A cluster keeps its previous version while its newest version is unsupported.
+// See lastgood_cluster.go.
 
-// succeed completes a newly compiled chain. last is the previous version of the
-// chain, or nil.
+// finishChain completes the newly compiled chain ch: it falls back to the last
+// valid routes if necessary, and starts warming. last is the previous version
+// of the chain, or nil.
 func (g *resourceGraph) finishChain(ch, last *compiledChain) {
 	if last != nil {
 		if ch.invalid {
@@ -41,13 +50,17 @@ func (g *resourceGraph) finishChain(ch, last *compiledChain) {
 	}
 }
 
-// heldRoutes are the last valid routes of a chain whose newest ones are not valid.
+// lastGoodRoutes holds the last valid routes of a chain whose newest routes are
+// invalid.
 type lastGoodRoutes struct {
 	config *routev3.RouteConfiguration
-	reason error // why they serve; nil: they do not, and the chain refuses
+	// reason is why the last valid routes are in use. It is nil if they are
+	// not, and the chain fails closed.
+	reason error
 }
 
-// holdRoutes lets the last valid routes serve on in a chain whose newest ones are not valid, if that is safe. last is what had the chain's name before.
+// applyLastGoodRoutes recompiles the invalid chain ch with its last valid
+// routes, if that is safe. last is the previous chain with the same name.
 func (g *resourceGraph) applyLastGoodRoutes(ch, last *compiledChain) {
 	good := last.lastGood.routeConfig()
 	if !last.invalid {
@@ -69,7 +82,7 @@ func (g *resourceGraph) applyLastGoodRoutes(ch, last *compiledChain) {
 		return
 	}
 	fc.Filters[len(fc.Filters)-1].ConfigType = &listenerv3.Filter_TypedConfig{TypedConfig: packed}
-	if !isValidMessage(fc) { // there is another mistake
+	if !isValidMessage(fc) { // the chain has another error
 		return
 	}
 	x := g.compileChain(fc)
@@ -87,7 +100,8 @@ func (h *lastGoodRoutes) routeConfig() *routev3.RouteConfiguration {
 	return h.config
 }
 
-// managerOf decodes a chain and the connection manager at its end, nil if it has none.
+// decodeChainManager decodes a serialized filter chain and its terminal
+// http_connection_manager. It returns nil, nil if the chain has no such filter.
 func decodeChainManager(chain []byte) (*listenerv3.FilterChain, *hcmv3.HttpConnectionManager) {
 	fc, err := decodeChain(chain)
 	if err != nil || len(fc.GetFilters()) == 0 {
@@ -100,8 +114,10 @@ func decodeChainManager(chain []byte) (*listenerv3.FilterChain, *hcmv3.HttpConne
 	return fc, m
 }
 
-// withoutMistakes takes back what is not valid in new: a route that was there before gets the match that it had, another one goes. It returns nil if
-// what remains is more than the routes of old and some that answer by themselves.
+// revertInvalidRoutes returns new without its invalid routes. A route that
+// exists in old gets its previous match back, and a new invalid route is
+// dropped if it could not deny a request. It returns nil unless the result
+// differs from old only by added direct responses.
 func (g *resourceGraph) revertInvalidRoutes(old, new *routev3.RouteConfiguration) *routev3.RouteConfiguration {
 	if len(old.GetVirtualHosts()) != len(new.GetVirtualHosts()) {
 		return nil
@@ -125,7 +141,7 @@ func (g *resourceGraph) revertInvalidRoutes(old, new *routev3.RouteConfiguration
 			return nil
 		}
 	}
-	if !proto.Equal(same, old) { // something beside the routes is new
+	if !proto.Equal(same, old) { // something other than routes changed
 		return nil
 	}
 	return out
@@ -137,7 +153,8 @@ func onlyMatchDiffers(a, b *routev3.Route) bool {
 	return proto.Equal(a, b)
 }
 
-// onlyForwards tells whether a route could refuse no request that comes to it.
+// canNeverDeny reports whether r only forwards requests. Such a route has no
+// rate limit, no per-filter configuration and no field that fails closed.
 func (g *resourceGraph) canNeverDeny(r *routev3.Route) bool {
 	if r.GetRoute() == nil || len(r.GetRoute().GetRateLimits()) > 0 || len(r.GetTypedPerFilterConfig()) > 0 {
 		return false

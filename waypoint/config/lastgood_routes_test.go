@@ -18,7 +18,8 @@ import (
 	matchersv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 )
 
-// pushed is a listener whose chains are edited between pushes, as istiod's are.
+// A pushSimulator edits the sample resources and compiles them repeatedly, like
+// a series of pushes from istiod.
 type pushSimulator struct {
 	t        *testing.T
 	compiler *Compiler
@@ -30,7 +31,8 @@ func newPushSimulator(t *testing.T) *pushSimulator {
 	return &pushSimulator{t, New(fakeOptions()), NewChecker(), loadSamples(t)}
 }
 
-// edit changes the connection manager of a chain of main_internal.
+// editManager applies change to the connection manager of the named chain of
+// main_internal.
 func (p *pushSimulator) editManager(chain string, change func(*hcmv3.HttpConnectionManager)) {
 	p.t.Helper()
 	found := false
@@ -51,7 +53,8 @@ func (p *pushSimulator) editManager(chain string, change func(*hcmv3.HttpConnect
 	}
 }
 
-// compile is what a push does: check, then compile.
+// compile validates and compiles the resources as a push does. It returns the
+// chains by name, and the report.
 func (p *pushSimulator) compile() (map[string]*compiled.Chain, *Report) {
 	p.t.Helper()
 	for name, r := range p.res.Listeners {
@@ -84,12 +87,14 @@ func newDenyFilter(t *testing.T, name string, principal *rbacv3.Principal) *hcmv
 
 var anyPrincipal = &rbacv3.Principal{Identifier: &rbacv3.Principal_Any{Any: true}}
 
-// first puts filters before all others.
+// prependFilters returns an edit that inserts fs before a manager's other HTTP
+// filters.
 func prependFilters(fs ...*hcmv3.HttpFilter) func(*hcmv3.HttpConnectionManager) {
 	return func(m *hcmv3.HttpConnectionManager) { m.HttpFilters = append(fs, m.HttpFilters...) }
 }
 
-// firstRoutes puts routes before all others.
+// prependRoutes returns an edit that inserts rs before a manager's other
+// routes.
 func prependRoutes(rs ...*routev3.Route) func(*hcmv3.HttpConnectionManager) {
 	return func(m *hcmv3.HttpConnectionManager) {
 		v := m.GetRouteConfig().GetVirtualHosts()[0]
@@ -108,7 +113,8 @@ var invalidRegexMatch = &routev3.RouteMatch{
 	PathSpecifier: &routev3.RouteMatch_SafeRegex{SafeRegex: &matchersv3.RegexMatcher{Regex: "/(("}},
 }
 
-// mistyped is a route to hello5000 whose regular expression is none.
+// invalidRegexRoute returns a route to hello5000 whose regular expression is
+// invalid, with each change applied.
 func invalidRegexRoute(change ...func(*routev3.Route)) *routev3.Route {
 	r := &routev3.Route{Name: "mistyped", Match: invalidRegexMatch,
 		Action: &routev3.Route_Route{Route: &routev3.RouteAction{
@@ -119,9 +125,11 @@ func invalidRegexRoute(change ...func(*routev3.Route)) *routev3.Route {
 	return r
 }
 
-// TestPushGivesWhatAFreshWaypointGives reads as the promise: whatever served before, a push comes to what a waypoint makes of it that starts with it.
-// A filter that is not known to be harmless refuses its service, a route that cannot be honoured what comes to it. Everybody else gets what is new, and
-// istiod is told.
+// TestPushMatchesFreshWaypoint verifies that a push produces the same
+// configuration as a new waypoint would, regardless of the previous one. A
+// filter that is not known to be harmless makes its Service fail closed, and an
+// unsupported route fails only the requests that match it. Other Services are
+// updated, and istiod is notified.
 func TestPushMatchesFreshWaypoint(t *testing.T) {
 	typo := newHTTPFilter(t, "typo", emptyTypedStruct(t, "example.com.Typo"))
 	const none, some, all = "nobody is served", "a route refuses", "all are served"
@@ -192,8 +200,11 @@ func TestPushMatchesFreshWaypoint(t *testing.T) {
 	}
 }
 
-// A route whose regular expression has a typing error takes nothing down that works, and lets nobody through: the routes from before serve on, beside
-// new ones that refuse and under new policy. Where more has changed the service refuses, as a waypoint does that starts with it.
+// TestInvalidRouteKeepsLastGoodRoutes verifies that a route with an invalid
+// regular expression neither breaks working routes nor allows more requests.
+// The previous routes keep serving, together with new direct responses and new
+// policies. If anything else about the routes changed, the Service fails
+// closed, as it would in a new waypoint.
 func TestInvalidRouteKeepsLastGoodRoutes(t *testing.T) {
 	replaced := func(m *hcmv3.HttpConnectionManager) {
 		m.GetRouteConfig().VirtualHosts[0].Routes[0].Match = invalidRegexMatch
@@ -206,8 +217,10 @@ func TestInvalidRouteKeepsLastGoodRoutes(t *testing.T) {
 		}
 	}
 	for name, x := range map[string]struct {
-		change     func(*hcmv3.HttpConnectionManager)
-		equivalent func(*hcmv3.HttpConnectionManager) // serves as if this had been pushed; nil: it refuses
+		change func(*hcmv3.HttpConnectionManager)
+		// equivalent is a valid push with the same result, or nil if the chain
+		// fails closed.
+		equivalent func(*hcmv3.HttpConnectionManager)
 	}{
 		"a new route":         {prependRoutes(invalidRegexRoute()), both()},
 		"a route from before": {replaced, both()},
@@ -301,7 +314,9 @@ func TestInvalidRouteKeepsLastGoodRoutes(t *testing.T) {
 	}
 }
 
-// What a service had is forgotten with the service: one that comes again with a mistake never was good.
+// TestDeletedChainForgetsLastGoodRoutes verifies that a Service that is deleted
+// and then recreated with an invalid route does not fall back to its old
+// routes.
 func TestDeletedChainForgetsLastGoodRoutes(t *testing.T) {
 	p := newPushSimulator(t)
 	p.compile()

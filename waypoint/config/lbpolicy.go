@@ -25,15 +25,17 @@ import (
 	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 )
 
-// loadBalancing reads the policy in the two forms that there are: an enum with messages of options, and a list of extensions, which
-// goes before it. Both come from istiod. Which endpoint gets a request is no question of security, and so a policy that is not known
-// here is replaced by LEAST_REQUEST, istiod's default, and noted.
+// compileLBConfig compiles the load balancing policy of c. istiod sends two
+// forms: the lb_policy enum with its option messages, and the
+// load_balancing_policy extension list, which takes precedence. The choice of
+// endpoint does not affect security, so an unsupported policy is replaced by
+// LEAST_REQUEST, istiod's default, and reported in notes.
 func (d *anyDecoder) compileLBConfig(c *clusterv3.Cluster) (lb compiled.LBConfig, notes []string) {
 	lb = compiled.LBConfig{
-		ChoiceCount:     2,     // Envoy: power of two choices
-		PanicThreshold:  50,    // Envoy; istiod sends 0
-		MinRingSize:     1024,  // Envoy
-		MaglevTableSize: 65537, // Envoy
+		ChoiceCount:     2,     // Envoy's default (P2C)
+		PanicThreshold:  50,    // Envoy's default; istiod sends 0
+		MinRingSize:     1024,  // Envoy's default
+		MaglevTableSize: 65537, // Envoy's default
 	}
 	common := c.GetCommonLbConfig()
 	lb.PanicThreshold = xdsvalue.Or(common.GetHealthyPanicThreshold(), lb.PanicThreshold)
@@ -71,8 +73,9 @@ func lbFallbackNote(field string, policy any) string {
 	return fmt.Sprintf("%s: %v is not supported; using LEAST_REQUEST", field, policy)
 }
 
-// lbExtensions takes the first policy of a list that is known, as Envoy does. Those before it are noted, since Envoy may know them.
-// within: the list is that of a policy for localities.
+// compileLBPolicyList applies the first supported policy in p to lb, as Envoy
+// does. A skipped policy is reported in notes, because Envoy might support it.
+// nested is true if p is the endpoint picking policy of a wrr_locality policy.
 func (d *anyDecoder) compileLBPolicyList(
 	lb *compiled.LBConfig, p *clusterv3.LoadBalancingPolicy, nested bool,
 ) (notes []string) {
@@ -87,7 +90,7 @@ func (d *anyDecoder) compileLBPolicyList(
 		notes = append(notes, more...)
 		if found = ok; !ok {
 			if unknown = typeName(a.GetTypeUrl()); typedStructTypes[unknown] {
-				e, _ := d.unpack(a) //nolint:errcheck // what is wrong with it makes it no better known
+				e, _ := d.unpack(a) //nolint:errcheck // the policy is unsupported either way
 				unknown = e.Type
 			}
 			d.markCounted(a)
@@ -102,7 +105,8 @@ func (d *anyDecoder) compileLBPolicyList(
 	return notes
 }
 
-// lbExtension reads one policy, and tells whether it is known.
+// compileLBExtension applies the load balancing extension a to lb, and reports
+// whether it is supported.
 func (d *anyDecoder) compileLBExtension(lb *compiled.LBConfig, a *anypb.Any, nested bool) (notes []string, known bool) {
 	e, err := d.unpack(a)
 	if err != nil {
@@ -140,7 +144,9 @@ func (d *anyDecoder) compileLBExtension(lb *compiled.LBConfig, a *anypb.Any, nes
 	case *byloadv3.ClientSideWeightedRoundRobin:
 		lb.Policy, lb.LoadReports = compiled.ClientSideWRR, compileLoadReports(m)
 		setSlowStart(m.GetSlowStartConfig())
-	case *wrrv3.WrrLocality: // localities by weight, and a policy of its own for the endpoints of each
+	case *wrrv3.WrrLocality:
+		// This picks a locality by weight, and then an endpoint by a nested
+		// policy.
 		if nested {
 			return nil, false
 		}
@@ -152,7 +158,8 @@ func (d *anyDecoder) compileLBExtension(lb *compiled.LBConfig, a *anypb.Any, nes
 	return nil, true
 }
 
-// loadReports fills in Envoy's defaults.
+// compileLoadReports compiles the settings of client_side_weighted_round_robin
+// and fills in Envoy's defaults.
 func compileLoadReports(m *byloadv3.ClientSideWeightedRoundRobin) *compiled.LoadReportConfig {
 	return &compiled.LoadReportConfig{
 		Blackout:     xdsvalue.Duration(m.GetBlackoutPeriod(), 10*time.Second),
@@ -163,7 +170,8 @@ func compileLoadReports(m *byloadv3.ClientSideWeightedRoundRobin) *compiled.Load
 	}
 }
 
-// slowStart fills in Envoy's defaults.
+// compileSlowStart compiles the slow start settings and fills in Envoy's
+// defaults. It returns nil if window is not positive.
 func compileSlowStart(
 	window *durationpb.Duration, aggression *corev3.RuntimeDouble, minWeight *typev3.Percent,
 ) *compiled.SlowStart {

@@ -17,26 +17,30 @@ import (
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 )
 
-// compiledListener is a Listener with its chains. One that only forwards has a path in their place.
+// A compiledListener is a compiled Listener with its filter chains. A tunnel
+// forwarder has a forwarder instead of chains.
 type compiledListener struct {
-	rawParts     [][]byte // the serialised Listener, in parts
+	rawParts     [][]byte // the serialized Listener
 	chains       []*compiledChain
-	faultyChains []*compiledChain // those of them that have something wrong
+	faultyChains []*compiledChain // the chains whose hasFaults is true
 
-	// It has a socket, or is an internal one; both if it did not decode.
+	// socket is set for a listener with an address, and internal for a listener
+	// that selects chains for tunnels. Both are set if the Listener could not
+	// be decoded.
 	socket   *compiled.Listener
 	internal *compiled.InternalListener
-	ipRanges []*compiledRange // of the matcher
+	ipRanges []*compiledRange // the matcher's IP ranges, for reuse
 	usage    []*fieldUsage
 	notes    []string
 
-	unresolvedForwarder *tunnelForwarder // without the cluster that it leads to
-	forwarder           *tunnelForwarder // with that cluster
+	unresolvedForwarder *tunnelForwarder // destination cluster not resolved
+	forwarder           *tunnelForwarder // destination cluster resolved
 
-	everServed bool // an earlier version did not refuse
+	everServed bool // an earlier version did not fail closed
 }
 
-// refused says why nobody is served by it, whatever its chains are, and wherever its path leads.
+// configErr returns the reason why the listener itself fails closed, or nil. It
+// ignores errors in the listener's chains and in a forwarder's destination.
 func (l *compiledListener) configErr() error {
 	switch {
 	case l.unresolvedForwarder != nil:
@@ -47,13 +51,14 @@ func (l *compiledListener) configErr() error {
 	return l.socket.ConfigErr
 }
 
-// listener compiles a Listener with its chains. old is what it was before: what would come out the same is taken from there.
+// compileListener compiles the Listener r and its chains. It reuses the
+// unchanged parts of old, the previous version, which may be nil.
 func (g *resourceGraph) compileListener(name string, r Resource, old *compiledListener) *compiledListener {
 	out := &compiledListener{
 		rawParts: r.rawParts(), everServed: old != nil && (old.everServed || old.configErr() == nil),
 	}
 	l, chains, err := r.takeListener()
-	if err != nil { // it refuses wherever it may stand
+	if err != nil { // the kind is unknown, so fail both
 		out.socket = &compiled.Listener{Name: name, ConfigErr: err}
 		out.internal = &compiled.InternalListener{Name: name, Addresses: compiled.NewAddressTable(0), ConfigErr: err}
 		return out
@@ -79,7 +84,7 @@ func (g *resourceGraph) compileListener(name string, r Resource, old *compiledLi
 	return out
 }
 
-// listenerCompiler compiles one listener.
+// A listenerCompiler holds the state for compiling one listener.
 type listenerCompiler struct {
 	*anyDecoder
 	*resourceGraph
@@ -87,7 +92,8 @@ type listenerCompiler struct {
 	result, previous *compiledListener
 }
 
-// forwards compiles a listener that sends all connections along a path. It returns false for any other.
+// tryCompileForwarder compiles the listener as a tunnel forwarder whose only
+// chain is chain. It returns false if the listener is not a tunnel forwarder.
 func (c *listenerCompiler) tryCompileForwarder(chain *rawChain) bool {
 	fc, err := decodeChain(chain.message())
 	if err != nil || !isTunnelForwarder(c.listener, fc, c.anyDecoder) {
@@ -102,7 +108,8 @@ func (c *listenerCompiler) tryCompileForwarder(chain *rawChain) bool {
 	return true
 }
 
-// chains compiles filter_chains.
+// compileChains compiles the listener's filter_chains, reusing those that have
+// not changed.
 func (c *listenerCompiler) compileChains(fields []rawChain) {
 	before := prevIndex[compiledChain]{
 		parts: c.previous.filterChains(), keyOf: func(ch *compiledChain) string { return ch.name },
@@ -112,30 +119,35 @@ func (c *listenerCompiler) compileChains(fields []rawChain) {
 		raw := fields[i].message()
 		last := before.find(chainName(raw))
 		ch := last
-		if last == nil || !equalBytes(last.raw, raw) || last.listener == c.result || !c.inputsUnchanged(&last.inputs) { // of two that are equal, one is compiled anew
+		// The second of two identical chains is compiled again.
+		if last == nil || !equalBytes(last.raw, raw) || last.listener == c.result || !c.inputsUnchanged(&last.inputs) {
 			ch = c.compileRawChain(&fields[i])
-			if ch.name == "" && len(c.previous.filterChains()) != 1 { // An unnamed chain is recognized only if it is the only one.
+			// An unnamed chain is recognized only if it is the only one.
+			if ch.name == "" && len(c.previous.filterChains()) != 1 {
 				last = nil
 			}
 			c.finishChain(ch, last)
 		}
-		ch.raw = raw // the same bytes as before, if it was there: the old listener can go
+		// Refer to the new bytes, so that the old listener can be freed.
+		ch.raw = raw
 		c.addChain(ch)
 	}
 }
 
-// defaultChain compiles the chain for connections that no other takes.
+// compileDefaultChain compiles the listener's default_filter_chain, if it has
+// one.
 func (c *listenerCompiler) compileDefaultChain() {
 	fc := c.listener.GetDefaultFilterChain()
 	if fc == nil {
 		return
 	}
-	c.listener.DefaultFilterChain = nil // it is counted with the chains
+	c.listener.DefaultFilterChain = nil // its fields are counted with the chain
 	ch := c.compileChain(fc)
 	ch.isDefault = true
 	var err error
 	if ch.raw, err = proto.Marshal(fc); err != nil {
-		ch.raw = nil // a version of it that cannot be honoured would miss them
+		// A later invalid version then has no routes to fall back to.
+		ch.raw = nil
 	}
 	c.finishChain(ch, c.previous.defaultChain())
 	c.addChain(ch)
@@ -149,7 +161,8 @@ func (c *listenerCompiler) addChain(ch *compiledChain) {
 	}
 }
 
-// defaultChain returns the last chain if it is for connections that no other takes; nil: there is none.
+// defaultChain returns the listener's default_filter_chain, which is stored
+// last, or nil if there is none.
 func (l *compiledListener) defaultChain() *compiledChain {
 	if n := len(l.chains); n > 0 && l.chains[n-1].isDefault {
 		return l.chains[n-1]
@@ -157,7 +170,7 @@ func (l *compiledListener) defaultChain() *compiledChain {
 	return nil
 }
 
-// filterChains returns the others: those of filter_chains.
+// filterChains returns the listener's chains without the default chain.
 func (l *compiledListener) filterChains() []*compiledChain {
 	if l.defaultChain() != nil {
 		return l.chains[:len(l.chains)-1]
@@ -165,7 +178,8 @@ func (l *compiledListener) filterChains() []*compiledChain {
 	return l.chains
 }
 
-// socket compiles a listener with an address: the HBONE port.
+// compileSocketListener compiles a listener that has a socket address, which
+// for a waypoint is the HBONE port.
 func (c *listenerCompiler) compileSocketListener(l *listenerv3.Listener) {
 	out := &compiled.Listener{Name: l.GetName()}
 	var errs []error
@@ -216,10 +230,11 @@ func listenAddress(a *corev3.Address) (netip.AddrPort, error) {
 	return netip.AddrPortFrom(ip, uint16(s.GetPortValue())), err
 }
 
-// defaultInspectTimeout is Envoy's listener_filters_timeout.
+// defaultInspectTimeout is Envoy's default for listener_filters_timeout.
 const defaultInspectTimeout = 15 * time.Second
 
-// dispatch compiles an internal listener, which picks a chain by where a tunnel leads.
+// compileInternalListener compiles an internal listener that selects a filter
+// chain by the tunnel's destination.
 func (c *listenerCompiler) compileInternalListener(l *listenerv3.Listener, logs []filter.AccessLog) {
 	out := &compiled.InternalListener{
 		Name:              l.GetName(),
@@ -262,7 +277,7 @@ func (c *listenerCompiler) compileInternalListener(l *listenerv3.Listener, logs 
 	case l.GetFilterChainMatcher() != nil:
 		m.uniqueNames = len(m.chainsByName) == len(chains)
 		errs = append(errs, m.compile(l.GetFilterChainMatcher()))
-		slices.Sort(m.leafErrors) // its order is that of a map
+		slices.Sort(m.leafErrors) // collected in map order
 	case matched > 0:
 		errs = append(errs, errors.New(
 			"filter_chains: filter_chain_match is not supported on an internal listener; use filter_chain_matcher"))

@@ -9,12 +9,16 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
-	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/listener/http_inspector/v3" // to decode it
-	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/listener/original_dst/v3"   // to decode it
-	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/listener/tls_inspector/v3"  // to decode it
+	// Registers the type.
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/listener/http_inspector/v3"
+	// Registers the type.
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/listener/original_dst/v3"
+	// Registers the type.
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/listener/tls_inspector/v3"
 )
 
-// The listener filters that exist here, by the type of their configuration.
+// The configuration types of the supported listener filters and of the raw
+// buffer transport socket.
 const (
 	typeOriginalDst   = "envoy.extensions.filters.listener.original_dst.v3.OriginalDst"
 	typeHTTPInspector = "envoy.extensions.filters.listener.http_inspector.v3.HttpInspector"
@@ -53,7 +57,9 @@ func (d *anyDecoder) compileListenerFilter(out *compiled.InternalListener, f *li
 
 const numPorts = 1 << 16
 
-// disabledPorts turns a predicate over destination ports into the set of ports for which it holds. That changes only where a range begins or ends.
+// disabledPorts returns the set of destination ports for which the predicate p
+// is true. The predicate can change only at the boundary of a port range, so it
+// is evaluated only there.
 func disabledPorts(p *listenerv3.ListenerFilterChainMatchPredicate) (out compiled.PortSet, err error) {
 	if p == nil {
 		return nil, nil
@@ -77,7 +83,8 @@ func disabledPorts(p *listenerv3.ListenerFilterChainMatchPredicate) (out compile
 	return out, nil
 }
 
-// holds tells whether a predicate is true of a port. It adds the ends of all ranges to edges, unless that is nil.
+// evalPortPredicate reports whether p is true for port. If edges is non-nil, it
+// also appends the boundaries of all port ranges in p to edges.
 func evalPortPredicate(p *listenerv3.ListenerFilterChainMatchPredicate, port int32, edges *[]int32) (bool, error) {
 	count := func(rules []*listenerv3.ListenerFilterChainMatchPredicate) (n int, err error) {
 		for _, r := range rules {

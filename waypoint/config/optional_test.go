@@ -12,7 +12,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/builtin"
-	_ "github.com/gowaypoint/gowaypoint/waypoint/filters/compressor/brotli" // its configuration is in the table, too
+	// fields.txt lists its configuration.
+	_ "github.com/gowaypoint/gowaypoint/waypoint/filters/compressor/brotli"
 	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 
 	xdstype "github.com/cncf/xds/go/udpa/type/v1"
@@ -31,7 +32,8 @@ func mustAny(t *testing.T, m proto.Message) *anypb.Any {
 	return a
 }
 
-// typed is a configuration of a type, whatever is in it.
+// emptyTypedStruct returns an empty TypedStruct configuration of the named
+// type.
 func emptyTypedStruct(t *testing.T, name string) *anypb.Any {
 	t.Helper()
 	return mustAny(t, &xdstype.TypedStruct{TypeUrl: "type.googleapis.com/" + name, Value: &structpb.Struct{}})
@@ -53,7 +55,9 @@ func chainErrorForFilters(t *testing.T, fs ...*hcmv3.HttpFilter) error {
 	return ch.result.ConfigErr
 }
 
-// A filter that is not there refuses its chain, and is_optional changes nothing about that: it could be what denies.
+// TestOptionalUnsupportedFilterFailsClosed verifies that an unimplemented
+// filter makes its chain fail closed even with is_optional, because the filter
+// might deny requests.
 func TestOptionalUnsupportedFilterFailsClosed(t *testing.T) {
 	if err := chainErrorForFilters(t); err != nil {
 		t.Fatal(err)
@@ -80,7 +84,8 @@ func TestOptionalUnsupportedFilterFailsClosed(t *testing.T) {
 	}
 }
 
-// What the table calls refused as a whole is not among the filters that are there.
+// TestFailClosedTypesAreNotBuiltIn verifies that no built-in filter is listed
+// in fields.txt as an entirely unsupported type.
 func TestFailClosedTypesAreNotBuiltIn(t *testing.T) {
 	r := builtin.Registry(builtin.Dependencies{})
 	for name, line := range xdsfields.Load().TypeRules {

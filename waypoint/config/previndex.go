@@ -2,8 +2,11 @@ package config
 
 import "slices"
 
-// earlier finds the parts of a resource's last version by their keys: its chains by name, its ranges by their bytes. There may be 10,000, and a push mostly leaves
-// them in their order. So each is looked for behind the one before it, and a map is made only if that fails often.
+// A prevIndex finds the parts of a resource's previous version by key: filter
+// chains by name, and IP ranges by their bytes. There may be 10,000 parts, and
+// a push usually preserves their order. Each lookup therefore tries the
+// position after the previous hit first, and a map is built only if that fails
+// often.
 type prevIndex[T any] struct {
 	parts     []*T
 	keyOf     func(*T) string
@@ -12,10 +15,11 @@ type prevIndex[T any] struct {
 	byKey     map[string]int
 }
 
-// fewMisses is how often all parts can be looked through in the time that a map of them takes.
+// maxLinearScans is the number of linear scans of all parts that take about as
+// long as building a map of them.
 const maxLinearScans = 4
 
-// find returns a part that has the key; nil: there is none.
+// find returns a part with the given key, or nil if there is none.
 func (e *prevIndex[T]) find(key []byte) *T {
 	has := func(part *T) bool { return e.keyOf(part) == string(key) }
 	at := e.nextPos
@@ -33,7 +37,8 @@ func (e *prevIndex[T]) find(key []byte) *T {
 	return e.parts[at]
 }
 
-// index returns the places of the parts, from 1.
+// positionsByKey returns a map from each key to the 1-based position of its
+// first part. It builds the map on first use.
 func (e *prevIndex[T]) positionsByKey() map[string]int {
 	if e.byKey == nil {
 		e.byKey = make(map[string]int, len(e.parts))

@@ -8,7 +8,8 @@ import (
 func TestPrevIndexFindsPartsInAnyOrder(t *testing.T) {
 	const before = "abcdefghijkl"
 	for now, wantMap := range map[string]bool{
-		"abcdefghijkl": false, "abcXdefghijklY": false, "bcdfghijk": false, // the same, some more, some fewer
+		// Unchanged, added, removed.
+		"abcdefghijkl": false, "abcXdefghijklY": false, "bcdfghijk": false,
 		"lkjihgfedcba": true, "UVWXYZabc": true,
 	} {
 		e := prevIndex[string]{keyOf: func(s *string) string { return *s }}

@@ -16,18 +16,21 @@ import (
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 )
 
-// A role says how a change of a filter affects in-flight requests. See package
-// recheck.
+// A filterRole specifies how a change to a filter affects in-flight requests.
+// See package recheck.
 type filterRole uint8
 
 const (
-	// A guard can reject a request because of what the request is. It is the
-	// default, so that a newly implemented filter is safe.
+	// roleGuard is for a filter that can deny a request based on its
+	// attributes. It is the default, so that a newly implemented filter is
+	// safe.
 	roleGuard filterRole = iota
-	// A transformer changes attributes that a later policy or guard can read.
+	// roleTransformer is for a filter that changes attributes that a later
+	// policy or guard can read.
 	roleTransformer
-	// A passive filter observes, delays or limits traffic, or changes only bodies
-	// and responses. Changing it does not affect in-flight requests.
+	// rolePassive is for a filter that observes, delays or limits traffic, or
+	// changes only bodies and responses. Changing it does not affect in-flight
+	// requests.
 	rolePassive
 )
 
@@ -116,8 +119,8 @@ func (e planEntry) addTo(p *recheck.Plan) (isStage bool) {
 	return e.role != rolePassive
 }
 
-// planRoutes rebuilds the plan of h if routes configure or disable one of its
-// filters. It must run before switches replaces the filters.
+// planRoutes rebuilds the recheck plan of h if routes configure or disable one
+// of its filters. It must run before applyRouteToggles replaces the filters.
 //
 // No route is matched after a push, so the per-route configuration of a filter
 // counts as part of the filter's own. An RBAC filter that depends on the route

@@ -16,9 +16,12 @@ import (
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 )
 
-// Pushes one after the other, each accepted by one Checker and compiled by one Compiler from what has changed, come to what a new
-// Compiler makes of all: services come and go, chains and ranges are moved, changed, doubled and damaged. With every other seed, listeners
-// come by their fields, and share those that have not changed. What was compiled before is in use for a while, and stays as it was.
+// TestRandomPushesMatchFreshCompile verifies that a series of pushes through
+// one Checker and one Compiler yields the same result as a new Compiler. The
+// pushes add and remove Services, and move, change, duplicate and corrupt
+// chains and ranges. For odd seeds, listeners are sent as RawFields that share
+// unchanged memory. Earlier Configs must not be modified, because they stay in
+// use for a while.
 func TestRandomPushesMatchFreshCompile(t *testing.T) {
 	for seed := range uint64(trialCount(60)) {
 		r := rand.New(rand.NewPCG(seed, 1))
@@ -45,8 +48,8 @@ func TestRandomPushesMatchFreshCompile(t *testing.T) {
 						received = splitIntoFields(received, shared)
 					}
 					accepted, problems := check.Accept(typeURL, name, received, set[name])
-					accepted.Raw = want[name].Raw // for the comparisons here
-					if len(problems) > 0 {        // the one before stays in force
+					accepted.Raw = want[name].Raw // for the comparisons in this test
+					if len(problems) > 0 {        // the previous version stays active
 						if set[name].Raw == nil {
 							delete(want, name)
 						} else {
@@ -93,7 +96,8 @@ func TestRandomPushesMatchFreshCompile(t *testing.T) {
 	}
 }
 
-// change makes one change and says which.
+// applyRandomChange makes one random change to the resources in all, and
+// returns its description.
 func applyRandomChange(t *testing.T, all Resources, r *rand.Rand) string {
 	t.Helper()
 	head, chains, err := splitRawListener(all.Listeners["main_internal"].Raw)

@@ -10,9 +10,11 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 )
 
-// circuitBreakers reads the thresholds of default priority; no route of a waypoint has the other.
+// compileCircuitBreakers returns the thresholds for the default priority. A
+// waypoint's routes never use high priority.
 func compileCircuitBreakers(c *clusterv3.CircuitBreakers) compiled.CircuitBreakers {
-	out := compiled.CircuitBreakers{MaxConnections: 1024, MaxPending: 1024, MaxRequests: 1024, MaxRetries: 3} // Envoy's defaults
+	// Envoy's defaults.
+	out := compiled.CircuitBreakers{MaxConnections: 1024, MaxPending: 1024, MaxRequests: 1024, MaxRetries: 3}
 	for _, t := range c.GetThresholds() {
 		if t.GetPriority() != corev3.RoutingPriority_DEFAULT {
 			continue
@@ -27,12 +29,13 @@ func compileCircuitBreakers(c *clusterv3.CircuitBreakers) compiled.CircuitBreake
 				MinConcurrency: xdsvalue.Or(b.GetMinRetryConcurrency(), 3),
 			}
 		}
-		break // Envoy takes the first of a priority
+		break // Envoy uses the first entry per priority
 	}
 	return out
 }
 
-// outlierDetection fills in Envoy's defaults: the message counts even if it is empty.
+// compileOutlierDetection compiles o and fills in Envoy's defaults. An empty
+// message enables outlier detection; nil disables it.
 func compileOutlierDetection(o *clusterv3.OutlierDetection) *compiled.OutlierDetection {
 	if o == nil {
 		return nil
@@ -60,7 +63,8 @@ func compileOutlierDetection(o *clusterv3.OutlierDetection) *compiled.OutlierDet
 			EnforceLocal: local,
 		}
 	}
-	// Envoy: max_ejection_time is 300 s, or base_ejection_time if that is longer.
+	// Envoy's default for max_ejection_time is 300 s, or base_ejection_time if
+	// that is longer.
 	out.MaxEjectionTime = xdsvalue.Duration(o.GetMaxEjectionTime(), max(300*time.Second, out.BaseEjectionTime))
 	return out
 }

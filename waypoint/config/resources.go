@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 )
 
-// The type URLs that [Resources] holds.
+// The type URLs of the resources that [Resources] holds.
 const (
 	TypeListener  = "type.googleapis.com/envoy.config.listener.v3.Listener"
 	TypeCluster   = "type.googleapis.com/envoy.config.cluster.v3.Cluster"
@@ -18,20 +18,24 @@ const (
 	TypeExtension = "type.googleapis.com/envoy.config.core.v3.TypedExtensionConfig"
 )
 
-// Resource is one resource as it was received.
+// A Resource is one serialized xDS resource, as it was received.
 type Resource struct {
-	// Raw is the serialised message, which nobody changes. Two resources are the same if their bytes are.
+	// Raw is the serialized message. It must not be modified. Two resources are
+	// equal if their bytes are equal.
 	Raw []byte
-	// Fields has a large message instead of Raw: its fields one after the other, each serialised. Those that did not change are best the
-	// same memory as in the resource before; then nobody has to read them to see it. Nobody changes that memory either, as long as a
-	// Checker or a Compiler has had it; Programs have no part of it.
+	// RawFields replaces Raw for a large message, and holds each of its
+	// serialized top-level fields. An unchanged field should share its memory
+	// with the previous version of the resource, so that it can be recognized
+	// without being read. The memory must not be modified once a Checker or
+	// Compiler has seen it. Compiled Configs do not refer to it.
 	RawFields [][]byte
 
-	splitListener   *listenerParts  // of a listener that a Checker has accepted
-	splitAssignment *lazyAssignment // of a large assignment that a Checker has accepted
+	splitListener   *listenerParts  // set by a Checker for a listener
+	splitAssignment *lazyAssignment // set by a Checker for a large assignment
 }
 
-// parts returns the serialised message as one or many parts, which are whole fields.
+// rawParts returns the serialized message as one or more slices, each of which
+// contains whole fields.
 func (r Resource) rawParts() [][]byte {
 	if r.RawFields != nil {
 		return r.RawFields
@@ -39,21 +43,25 @@ func (r Resource) rawParts() [][]byte {
 	return [][]byte{r.Raw}
 }
 
-// Set is the resources of one type by name.
+// A ResourceSet holds the resources of one type, by name.
 type ResourceSet map[string]Resource
 
-// Resources is what istiod wants to be in force. The compiler reads the maps during Compile only.
+// Resources is the desired configuration that istiod has sent. The compiler
+// reads the maps only during a compilation.
 type Resources struct {
 	Listeners ResourceSet
 	Clusters  ResourceSet
-	// Endpoints are ClusterLoadAssignments by the name that they were asked for ([Compiler.EDSNames]).
+	// Endpoints holds ClusterLoadAssignments under their subscription names.
+	// See [Compiler.EDSNames].
 	Endpoints ResourceSet
-	// Extensions are TypedExtensionConfigs (ECDS).
+	// Extensions holds TypedExtensionConfigs (ECDS).
 	Extensions ResourceSet
 	Routes     ResourceSet
 }
 
-// Of returns the set of a type, nil for a type that is not compiled. With create set, an absent set is made.
+// ByType returns the resources of the given type, or nil if the compiler does
+// not handle that type. If create is true, it allocates the set when it is
+// missing.
 func (r *Resources) ByType(typeURL string, create bool) ResourceSet {
 	var s *ResourceSet
 	switch typeURL {
@@ -76,7 +84,8 @@ func (r *Resources) ByType(typeURL string, create bool) ResourceSet {
 	return *s
 }
 
-// same tells whether two serialised messages are equal. Slices of one array, the usual case, are not read.
+// equalBytes reports whether a and b are equal. It does not read them if they
+// share their memory, which is the common case.
 func equalBytes(a, b []byte) bool {
 	if len(a) != len(b) {
 		return false
@@ -84,13 +93,14 @@ func equalBytes(a, b []byte) bool {
 	return len(a) == 0 || &a[0] == &b[0] || bytes.Equal(a, b)
 }
 
-// sameMemory tells whether two slices are the same part of the same memory.
+// sameMemory reports whether a and b are the same non-empty region of memory.
 func sameMemory(a, b []byte) bool { return len(a) == len(b) && len(a) > 0 && &a[0] == &b[0] }
 
-// sameParts tells whether two messages are the same parts, for which they must have been taken apart in the same way.
+// equalParts reports whether two serialized messages are split in the same way
+// and have equal parts.
 func equalParts(a, b [][]byte) bool { return slices.EqualFunc(a, b, equalBytes) }
 
-// decode decodes a resource into a message, and returns that.
+// decodeResource unmarshals r into the message into, and returns that message.
 func decodeResource[T proto.Message](r Resource, into T) (T, error) {
 	if err := proto.Unmarshal(r.Raw, into); err != nil {
 		return into, fmt.Errorf("not a valid %s: %w", into.ProtoReflect().Descriptor().FullName(), err)
@@ -98,7 +108,8 @@ func decodeResource[T proto.Message](r Resource, into T) (T, error) {
 	return into, nil
 }
 
-// NewMessage makes an empty message of a type URL, nil if resources of that type have no meaning here.
+// NewMessage returns an empty message of the given type, or nil if the compiler
+// does not handle that type.
 func NewMessage(typeURL string) proto.Message {
 	if new(Resources).ByType(typeURL, true) == nil {
 		return nil

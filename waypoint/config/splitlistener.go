@@ -9,31 +9,38 @@ import (
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 )
 
-// chainsField is the number of Listener.filter_chains.
+// filterChainsField is the protobuf field number of Listener.filter_chains.
 var filterChainsField = fieldNumbers(&listenerv3.Listener{}, "filter_chains")[0]
 
-// chainField is a filter chain as it stands in a serialised listener.
+// A rawChain is one serialized filter chain within a serialized listener.
 type rawChain struct {
-	wireField []byte // with its tag and length
-	prefixLen int    // how long these are
-	// name is the hash of the chain's name, and good says that the chain is valid, once a Checker has been here.
+	wireField []byte // includes the tag and length
+	prefixLen int    // size of the tag and length
+	// nameHash and valid are set by a Checker. nameHash is the hash of the
+	// chain's name.
 	nameHash uint64
 	valid    bool
-	// invalid is what a Checker has against the chain, which then is refused by itself.
+	// validationErr holds the errors that a Checker found. They make only this
+	// chain fail closed.
 	validationErr error
 }
 
 func (c *rawChain) message() []byte { return c.wireField[c.prefixLen:] }
 
-// splitListener takes the filter chains out of a serialised listener without decoding them: at 10,000 services one listener
-// holds 10,000 chains, of which a push changes one. The listener is in parts of whole fields, and the chains stay where they are.
+// splitListener decodes a listener except for its filter chains, which it
+// returns in serialized form without copying them. With 10,000 Services, one
+// listener holds 10,000 chains, and a push usually changes only one. Each
+// element of message must contain whole fields.
 //
-// old are the chains of the listener before, if there was one. A part that is the same memory as one of them is not even looked at.
+// old holds the chains of the listener's previous version, if any. An element
+// of message that shares its memory with one of them is reused without being
+// read.
 func splitListener(message [][]byte, old []rawChain) (*listenerv3.Listener, []rawChain, error) {
 	l := &listenerv3.Listener{}
 	chains := make([]rawChain, 0, len(old)+1)
 	for _, part := range message {
-		// Mostly they come in the same order. Where some have gone, one of the next few is the same.
+		// Chains usually keep their order. Look a few ahead, in case some were
+		// removed.
 		k := slices.IndexFunc(old[:min(8, len(old))], func(c rawChain) bool { return sameMemory(c.wireField, part) })
 		if k >= 0 {
 			chains, old = append(chains, old[k]), old[k+1:]
@@ -52,12 +59,13 @@ func splitListener(message [][]byte, old []rawChain) (*listenerv3.Listener, []ra
 	return l, chains, nil
 }
 
-// nameField is the number of FilterChain.name.
+// chainNameField is the protobuf field number of FilterChain.name.
 var chainNameField = fieldNumbers(&listenerv3.FilterChain{}, "name")[0]
 
-// chainName reads the name of a serialised chain.
+// chainName returns the name of the serialized filter chain raw without
+// decoding the rest.
 func chainName(raw []byte) (name []byte) {
-	_ = ForEachWireField(raw, func(f WireField) { // whoever decodes the chain says what is wrong with it
+	_ = ForEachWireField(raw, func(f WireField) { // errors are reported when decoding
 		if f.Number == chainNameField && f.Value != nil {
 			name = f.Value
 		}
@@ -73,14 +81,17 @@ func decodeChain(raw []byte) (*listenerv3.FilterChain, error) {
 	return c, nil
 }
 
-// listenerCut is a listener as a Checker has taken it apart, so that the compiler need not, nor the Checker for the next one.
+// listenerParts is a listener as a Checker has split it. The compiler, and the
+// Checker for the next version, use it to avoid splitting again.
 type listenerParts struct {
-	listener *listenerv3.Listener // without its chains; until it is compiled
+	listener *listenerv3.Listener // without chains; nil once compiled
 	chains   []rawChain
 }
 
-// take returns the listener apart, from a Checker or anew. It is for the compiler, and only the first call is cheap: what is decoded
-// shall not outlive the compilation.
+// takeListener returns the decoded listener and its serialized chains for the
+// compiler. The first call takes over the result of a Checker, if any, so that
+// the decoded message does not outlive the compilation. Later calls split the
+// resource again.
 func (r Resource) takeListener() (*listenerv3.Listener, []rawChain, error) {
 	if r.splitListener != nil && r.splitListener.listener != nil {
 		l := r.splitListener.listener

@@ -19,35 +19,39 @@ import (
 	metadatav3 "github.com/envoyproxy/go-control-plane/envoy/type/metadata/v3"
 )
 
-// transport is a compiled upstream transport socket.
+// A transportSocket is a compiled upstream transport socket.
 type transportSocket struct {
-	// hops are its layers in wire order: the PROXY header goes out first, in clear, then TLS.
+	// hops lists the socket's layers in wire order. A PROXY header is sent in
+	// plaintext before TLS starts.
 	hops []compiled.Hop
-	// hostMetadata are the namespaces of endpoint metadata that an internal listener gets to see.
+	// passthroughNamespaces lists the endpoint metadata namespaces that are
+	// passed to an internal listener.
 	passthroughNamespaces []string
 	secrets               []SecretRef
-	// refused says why nothing may be sent over this socket.
+	// configErr, if non-nil, is the reason why the socket must not be used.
 	configErr error
 }
 
-// passes tells whether endpoint metadata of a namespace reaches the internal listener.
+// passesMetadata reports whether endpoint metadata in namespace is passed to
+// the internal listener.
 func (t *transportSocket) passesMetadata(namespace string) bool {
 	return slices.Contains(t.passthroughNamespaces, namespace)
 }
 
-// tellsClient tells whether a PROXY header goes out first.
+// sendsProxyHeader reports whether the socket sends a PROXY protocol header.
 func (t *transportSocket) sendsProxyHeader() bool {
 	return slices.ContainsFunc(t.hops, func(h compiled.Hop) bool { return h.ProxyProtocol != compiled.NoProxyProtocol })
 }
 
-// transport compiles a transport socket; nil is plaintext.
+// compileTransportSocket compiles the upstream transport socket ts. A nil ts
+// means plaintext.
 func (d *anyDecoder) compileTransportSocket(ts *corev3.TransportSocket) *transportSocket {
 	t := &transportSocket{}
 	if ts == nil {
 		return t
 	}
 	if ts.GetTypedConfig() == nil {
-		// Envoy looks a socket without a configuration up by name.
+		// Envoy looks up a socket without a configuration by its name.
 		switch ts.GetName() {
 		case "envoy.transport_sockets.raw_buffer", "raw_buffer":
 			return t
@@ -81,7 +85,9 @@ func (d *anyDecoder) compileTransportSocket(ts *corev3.TransportSocket) *transpo
 	return t
 }
 
-// downstreamTLS compiles the transport socket of a chain; nil, nil is plaintext.
+// compileDownstreamTLS compiles a filter chain's transport socket, and returns
+// its TLS context and the secrets that it needs. The context is nil for
+// plaintext.
 func (d *anyDecoder) compileDownstreamTLS(ts *corev3.TransportSocket) (*compiled.ServerTLS, []SecretRef, error) {
 	if ts == nil {
 		return nil, nil, nil
@@ -106,7 +112,8 @@ func (d *anyDecoder) compileInternalUpstream(m *internalv3.InternalUpstreamTrans
 		case *metadatav3.MetadataKind_Host_:
 			t.passthroughNamespaces = append(t.passthroughNamespaces, p.GetName())
 		case *metadatav3.MetadataKind_Cluster_:
-			// Only baggage reads cluster metadata across an internal connection; peers are known here without it.
+			// Only baggage reads cluster metadata across an internal
+			// connection, and gowaypoint identifies peers without it.
 		default:
 			t.configErr = fmt.Errorf("passthrough_metadata %q: only the kinds host and cluster are supported",
 				p.GetName())
@@ -115,24 +122,27 @@ func (d *anyDecoder) compileInternalUpstream(m *internalv3.InternalUpstreamTrans
 	return t
 }
 
-// contentKey is equal for messages with equal content.
+// contentKey returns a key that is equal for messages with equal content.
 func contentKey(m proto.Message) string {
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
-	if err != nil { // cannot happen for a message that was decoded; a key of its own keeps it apart from all others
+	// This cannot happen for a decoded message. A unique key keeps it distinct
+	// from all others.
+	if err != nil {
 		return fmt.Sprintf("%p", m)
 	}
 	sum := digestOf(b)
 	return hex.EncodeToString(sum[:])
 }
 
-// Secret is a secret that a TLS context needs.
+// A SecretRef names an SDS secret that a TLS context needs.
 type SecretRef struct {
 	Name string
-	// ADS: istiod has it (kubernetes://, configmap://). Otherwise it is one of the workload's own (default, ROOTCA, file-*).
+	// ADS is true if istiod serves the secret (kubernetes://, configmap://).
+	// Otherwise the secret belongs to the workload (default, ROOTCA, file-*).
 	ADS bool
 }
 
-// secretsOf are the secrets that a TLS context asks for by name.
+// referencedSecrets returns the SDS secrets that the TLS context c refers to.
 func referencedSecrets(c *tlsv3.CommonTlsContext) (out []SecretRef) {
 	roots := cmp.Or(c.GetValidationContextSdsSecretConfig(),
 		c.GetCombinedValidationContext().GetValidationContextSdsSecretConfig())
@@ -144,17 +154,19 @@ func referencedSecrets(c *tlsv3.CommonTlsContext) (out []SecretRef) {
 	return out
 }
 
-// socketMatch is one of Cluster.transport_socket_matches.
+// A socketMatch is one compiled entry of Cluster.transport_socket_matches.
 type socketMatch struct {
 	name     string
 	criteria map[string]string
 	*transportSocket
 }
 
-// matchNamespace is where endpoints say which socket they want.
+// socketMatchNamespace is the endpoint metadata namespace that selects a
+// transport socket.
 const socketMatchNamespace = "envoy.transport_socket_match"
 
-// transportFor picks the socket of an endpoint: the first whose criteria all hold, else the cluster's own.
+// socketForEndpoint returns the first transport socket whose criteria all match
+// the metadata of ep, or the cluster's default socket if none does.
 func (b *clusterBase) socketForEndpoint(ep *endpointv3.LbEndpoint) *transportSocket {
 	have := ep.GetMetadata().GetFilterMetadata()[socketMatchNamespace].GetFields()
 next:

@@ -16,16 +16,21 @@ import (
 	upstreamv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/upstreams/http/v3"
 )
 
-// httpOptionsKey is the key of Cluster.typed_extension_protocol_options that HTTP uses.
+// httpOptionsKey is the key of the HTTP options in
+// Cluster.typed_extension_protocol_options.
 const httpOptionsKey = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
 
-// defaultUpstreamIdle is Envoy's common_http_protocol_options.idle_timeout.
+// defaultUpstreamIdleTimeout is Envoy's default for
+// common_http_protocol_options.idle_timeout.
 const defaultUpstreamIdleTimeout = time.Hour
 
-// maxHeadKiB is the largest max_response_headers_kb that Envoy takes.
+// maxResponseHeadersKiB is the largest max_response_headers_kb that Envoy
+// accepts.
 const maxResponseHeadersKiB = 8192
 
-// upstreamHTTP reads how the connections of a cluster speak HTTP: from HttpProtocolOptions, or the fields of Cluster that it replaced.
+// compileUpstreamHTTP compiles the HTTP protocol options of c into out. It
+// reads the HttpProtocolOptions extension if present, and otherwise the
+// deprecated Cluster fields that the extension replaced.
 func (d *anyDecoder) compileUpstreamHTTP(c *clusterv3.Cluster, out *compiled.Cluster) (notes []string, err error) {
 	out.IdleTimeout = defaultUpstreamIdleTimeout
 	for key := range c.GetTypedExtensionProtocolOptions() {
@@ -35,7 +40,7 @@ func (d *anyDecoder) compileUpstreamHTTP(c *clusterv3.Cluster, out *compiled.Clu
 	}
 	packed := c.GetTypedExtensionProtocolOptions()[httpOptionsKey]
 	if packed == nil {
-		//nolint:staticcheck // the deprecated fields are what Envoy falls back to
+		//nolint:staticcheck // Like Envoy, fall back to the deprecated fields.
 		h1, h2, common, maxReq := c.GetHttpProtocolOptions(), c.GetHttp2ProtocolOptions(),
 			c.GetCommonHttpProtocolOptions(), c.GetMaxRequestsPerConnection()
 		if h2 != nil {
@@ -46,7 +51,8 @@ func (d *anyDecoder) compileUpstreamHTTP(c *clusterv3.Cluster, out *compiled.Clu
 		out.MaxRequests = xdsvalue.Or(maxReq, out.MaxRequests)
 		if names := c.GetUpstreamHttpProtocolOptions(); names != nil {
 			applyAutoSNI(out, names)
-		} else if c.GetClusterType() != nil { // names that clients choose are verified unless somebody says otherwise
+		} else if c.GetClusterType() != nil {
+			// Host names that clients choose are verified by default.
 			out.AutoSNI, out.AutoSANValidation = true, true
 		}
 		return notes, nil
@@ -94,8 +100,10 @@ func (d *anyDecoder) compileUpstreamHTTP(c *clusterv3.Cluster, out *compiled.Clu
 	return notes, nil
 }
 
-// errorStatuses reads the form that istiod gives outlierDetectionHttpErrorCodes of a DestinationRule: one header matcher for :status, or any of
-// several. nil: it is another one.
+// parseErrorStatuses returns the statuses in the matcher that istiod generates
+// for a DestinationRule's outlierDetectionHttpErrorCodes. That matcher is an
+// exact match on :status, or an or_match of several. It returns nil for any
+// other form.
 func parseErrorStatuses(m *matcherv3.MatchPredicate) (out []int) {
 	rules := []*matcherv3.MatchPredicate{m}
 	if several := m.GetOrMatch(); several != nil {
@@ -115,7 +123,7 @@ func parseErrorStatuses(m *matcherv3.MatchPredicate) (out []int) {
 	return out
 }
 
-// upstreamNames applies the options that derive the SNI and the expected
+// applyAutoSNI applies the options that derive the SNI and the expected
 // certificate name from each request.
 func applyAutoSNI(out *compiled.Cluster, o *corev3.UpstreamHttpProtocolOptions) {
 	out.AutoSNI, out.AutoSANValidation = o.GetAutoSni(), o.GetAutoSanValidation()

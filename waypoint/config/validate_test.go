@@ -21,7 +21,6 @@ func TestSamplesAreValid(t *testing.T) {
 	}
 }
 
-// Each case is a resource and the problems that it has.
 func TestInvalidResourcesAreRejected(t *testing.T) {
 	const (
 		hcm = `"@type": type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager`

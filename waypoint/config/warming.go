@@ -13,18 +13,18 @@ import (
 // the wait times out, the new version takes effect and fails closed.
 
 const (
-	// resourceTimeout limits the wait for a resource from istiod, which normally
-	// arrives within milliseconds. It also delays that Service's policy changes,
-	// so it is short.
+	// resourceTimeout limits the wait for a resource from istiod, which
+	// normally arrives within milliseconds. It also delays that Service's
+	// policy changes, so it is short.
 	resourceTimeout = 5 * time.Second
 
-	// moduleTimeout limits the wait for a plugin that is being downloaded, compiled
-	// or started. Each step has its own limit, and a failure ends the wait, so this
-	// is only a backstop. A new pod is not ready while it waits.
+	// moduleTimeout limits the wait for a plugin that is being downloaded,
+	// compiled or started. Each step has its own limit, and a failure ends the
+	// wait, so this is only a backstop. A new pod is not ready while it waits.
 	moduleTimeout = 5 * time.Minute
 )
 
-// warming is the state of a warming chain.
+// warmingState is the state of a filter chain that is waiting for resources.
 type warmingState struct {
 	since time.Time
 	// previous serves until the chain is warm. It is nil if the chain is new or

@@ -8,18 +8,21 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// A part of the configuration that many resources have in common is found by its bytes, without being decoded each time: a
-// message is cut into the fields that are its own and the rest, which is the same for many. Concatenated fields of a message are
-// that message serialised, so both decode as what they were cut from.
+// Configuration that many resources have in common is recognized by its bytes,
+// without decoding it each time. A message is split into the fields that are
+// unique to it and the remaining fields, which many messages share. Any
+// concatenation of a message's serialized fields is a valid serialization, so
+// both halves decode as the original type.
 
-// WireField is a field of a serialised message.
+// A WireField is one field of a serialized protobuf message.
 type WireField struct {
 	Number protowire.Number
-	Raw    []byte // with its tag
+	Raw    []byte // the whole field, including its tag
 	Value  []byte // nil unless it is length-delimited
 }
 
-// WireFields calls f with each field of a serialised message, in the order in which they stand there, up to one that is not valid.
+// ForEachWireField calls f for each field of the serialized message raw, in
+// wire order. It stops at the first malformed field and returns an error.
 func ForEachWireField(raw []byte, f func(WireField)) error {
 	for len(raw) > 0 {
 		number, kind, tag := protowire.ConsumeTag(raw)
@@ -42,10 +45,12 @@ func ForEachWireField(raw []byte, f func(WireField)) error {
 	return nil
 }
 
-// cutter has the two halves of the message that it has cut last, and uses their memory again for the next.
+// A fieldSplitter splits a serialized message in two. It holds the halves of
+// the last message and reuses their memory for the next one.
 type fieldSplitter struct{ selected, rest []byte }
 
-// cut cuts a serialised message in two: the fields of these numbers, and the others, each in their order.
+// split separates the fields of raw that have the given numbers from the rest,
+// preserving their order. The results are valid until the next call.
 func (c *fieldSplitter) split(raw []byte, numbers []protowire.Number) (selected, rest []byte, err error) {
 	c.selected, c.rest = c.selected[:0], c.rest[:0]
 	err = ForEachWireField(raw, func(f WireField) {
@@ -58,8 +63,9 @@ func (c *fieldSplitter) split(raw []byte, numbers []protowire.Number) (selected,
 	return c.selected, c.rest, err
 }
 
-// eachField calls f with every field of that number, a length-delimited one: all of it, and its value. It returns the others, which are
-// a part of raw if they stand together.
+// extractFields calls f for each length-delimited field of raw that has the
+// given number, passing the whole field and its value. It returns the remaining
+// fields, which may alias raw.
 func extractFields(raw []byte, number protowire.Number, f func(field, value []byte)) (rest []byte, err error) {
 	err = ForEachWireField(raw, func(field WireField) {
 		switch {
@@ -67,14 +73,17 @@ func extractFields(raw []byte, number protowire.Number, f func(field, value []by
 			f(field.Raw, field.Value)
 		case rest == nil:
 			rest = field.Raw
-		default: // a field of that number with another type is an unknown one, as it is to proto.Unmarshal
+		default:
+			// A field with this number but another wire type is unknown, as it
+			// is to proto.Unmarshal.
 			rest = append(rest, field.Raw...)
 		}
 	})
 	return rest, err
 }
 
-// numbersOf returns the numbers of fields, by name. It panics if there is no such field: names are constants.
+// fieldNumbers returns the numbers of the named fields of m. It panics if a
+// field does not exist, because the names are constants.
 func fieldNumbers(m proto.Message, names ...protoreflect.Name) []protowire.Number {
 	var out []protowire.Number
 	for _, n := range names {

@@ -22,12 +22,13 @@ import (
 const (
 	typeComposite = "envoy.extensions.filters.http.composite.v3.Composite"
 
-	// wrappedFilter precedes the type of a filter in the name table if the filter is
-	// inside an ExtensionWithMatcher.
+	// wrappedFilterPrefix precedes the type of a filter in filterTypes if the
+	// filter is inside an ExtensionWithMatcher.
 	wrappedFilterPrefix = "\x00wrapped "
 )
 
-// withMatcher compiles an ExtensionWithMatcher named name.
+// compileWithMatcher compiles the ExtensionWithMatcher m into an HTTP filter
+// with the given name.
 func (c *chainCompiler) compileWithMatcher(
 	name string, m *matchingv3.ExtensionWithMatcher, h *compiled.HTTPManager,
 ) (filter.HTTP, error) {
@@ -57,18 +58,19 @@ func (c *chainCompiler) compileWithMatcher(
 	return f, nil
 }
 
-// nameTableEntry returns the entry of a filter in the name table.
+// filterTypeEntry returns the value to store in filterTypes for a filter with
+// configuration e.
 func (c *chainCompiler) filterTypeEntry(e decodedAny) string {
 	m, ok := e.Message.(*matchingv3.ExtensionWithMatcher)
 	if !ok {
 		return e.Type
 	}
-	inner, _ := c.unpack(m.GetExtensionConfig().GetTypedConfig()) //nolint:errcheck // withMatcher reports it.
+	inner, _ := c.unpack(m.GetExtensionConfig().GetTypedConfig()) //nolint:errcheck // compileWithMatcher reports the error
 	return wrappedFilterPrefix + inner.Type
 }
 
-// routeMatcher compiles the matcher with which a route replaces that of the
-// named filter.
+// compileRouteMatcher compiles the matcher with which a route overrides the
+// matcher of the named filter.
 func (c *chainCompiler) compileRouteMatcher(name string, m *matchingv3.ExtensionWithMatcherPerRoute) (any, error) {
 	innerType, ok := strings.CutPrefix(c.filterTypes[name], wrappedFilterPrefix)
 	if !ok {
@@ -80,7 +82,8 @@ func (c *chainCompiler) compileRouteMatcher(name string, m *matchingv3.Extension
 	return c.compileFilterMatcher(name, innerType, m.GetXdsMatcher(), c.chain.result.HTTP)
 }
 
-// filterMatcher compiles the matcher for a wrapped filter of the given type.
+// compileFilterMatcher compiles the matcher for a wrapped filter of the given
+// type.
 func (c *chainCompiler) compileFilterMatcher(
 	name, innerType string, tree *xdsv3.Matcher, h *compiled.HTTPManager,
 ) (*withmatcher.Matcher, error) {
@@ -106,11 +109,12 @@ func (c *chainCompiler) compileFilterMatcher(
 	return m, nil
 }
 
-// executeAction compiles the filters that a composite filter delegates to.
+// compileExecuteAction compiles the filters that a composite filter delegates
+// to.
 func (c *chainCompiler) compileExecuteAction(
 	name string, m *compositev3.ExecuteFilterAction, h *compiled.HTTPManager,
 ) (*withmatcher.Action, error) {
-	c.extraMessages = append(c.extraMessages, m) // The census does not look into matchers.
+	c.extraMessages = append(c.extraMessages, m) // the field counter skips matchers
 	configs := m.GetFilterChain().GetTypedConfig()
 	if len(configs) == 0 {
 		configs = append(configs, m.GetTypedConfig())
@@ -129,8 +133,8 @@ func (c *chainCompiler) compileExecuteAction(
 	return action, nil
 }
 
-// innerFilter compiles a filter inside an ExtensionWithMatcher and appends it to
-// list, unless it has no effect.
+// appendInnerFilter compiles a filter inside an ExtensionWithMatcher and
+// appends it to list, unless it has no effect.
 func (c *chainCompiler) appendInnerFilter(
 	list []filter.HTTP, name string, packed *anypb.Any, h *compiled.HTTPManager,
 ) ([]filter.HTTP, error) {

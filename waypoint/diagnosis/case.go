@@ -19,39 +19,50 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
-// Case is what is known of something that failed.
+// A Case holds the facts known about a failed request or TCP session. It is the
+// input of a diagnosis.
 type Case struct {
 	Cause  failures.Cause
 	Record *telemetry.Record
-	// Status is that of the proxy's own answer: a gRPC client got another one. 0: there was none.
+	// Status is the HTTP status of the proxy's local reply, or 0 if none was
+	// sent. A gRPC client receives a different status.
 	Status int
-	// Said is what a filter, the client or the endpoint said; Err takes its place if it is set.
+	// Detail is a message from a filter, the client or the endpoint. If Err is
+	// set, its text is used instead.
 	Detail string
 	Err    error
-	// Limit and Setting are those of a timeout. Of a connection pool Setting is one of the constants below.
+	// Timeout and Setting are the value and name of the timeout that expired.
+	// For a circuit breaker, Setting is [MaxRequests], [MaxPending] or
+	// [MaxConnections].
 	Timeout time.Duration
 	Setting string
 
-	// Request is the request's head, Routes where it was looked for and Route what was found. nil: unknown, or TCP.
+	// Request holds the request headers, Routes the route configuration that
+	// was searched, and Route the matching route. Each is nil if it is unknown,
+	// and for TCP.
 	Request *message.Head
 	Routes  *route.Config
 	Route   *route.Route
-	// Cluster is where it was to go, and Host the endpoint of the last attempt. nil: it did not come that far.
+	// Cluster is the selected cluster, and Host is the endpoint of the last
+	// attempt. Each is nil if the request failed before it was selected.
 	Cluster *cluster.Cluster
 	Host    *cluster.Host
-	// AwaitingUpload reports that the proxy was waiting for more of the request body.
+	// AwaitingUpload reports that the proxy was waiting for more of the request
+	// body.
 	AwaitingUpload bool
-	// ReusedConnection reports that the last attempt used a pooled connection, which
-	// closed before any response data arrived.
+	// ReusedConnection reports that the last attempt used a pooled connection,
+	// which closed before any response data arrived.
 	ReusedConnection bool
 	// RedirectLoop reports that the response is a redirect that never ends.
 	RedirectLoop bool
-	// Tunnel is where the client wanted to go, and Dispatch what looked for a service there.
+	// TunnelDst is the destination of the client's tunnel, and Listener is the
+	// internal listener that looked up a service for it.
 	TunnelDst netip.AddrPort
 	Listener  *compiled.InternalListener
 }
 
-// Failure finds out the rest.
+// Failure diagnoses the case and returns a description of the failure. It may
+// refine the cause, using the configuration and the state of the endpoints.
 func (c *Case) Failure() *failures.Failure {
 	r := c.Record
 	f := &failures.Failure{
@@ -59,7 +70,8 @@ func (c *Case) Failure() *failures.Failure {
 		Said: failures.Clean(c.Detail),
 	}
 	if m, ok := errors.AsType[*message.MalformedError](c.Err); ok {
-		f.Said = failures.Clean(m.Reason) // The sentence around it already calls the message invalid.
+		// The surrounding sentence already calls the message invalid.
+		f.Said = failures.Clean(m.Reason)
 	} else if c.Err != nil {
 		f.Said = failures.Clean(c.Err.Error())
 	}
@@ -84,7 +96,8 @@ func (c *Case) Failure() *failures.Failure {
 	case failures.NoRoute:
 		c.diagnoseNoRoute(f)
 	case failures.NoDestination:
-		// What istiod calls destinations that it does not know itself: UnknownService, and a cluster for backends without a weight.
+		// istiod uses placeholder clusters for destinations that do not exist
+		// (UnknownService) and for backends with zero weight.
 		if to := parseClusterName(r.UpstreamCluster); to.host == "" {
 			f.Service = failures.Service{}
 		} else if to.subset == "zero-weight" {
@@ -117,7 +130,8 @@ func (c *Case) Failure() *failures.Failure {
 	return f
 }
 
-// service looks for the service at the address that the client wants to go to: it may have other ports.
+// diagnoseNoService looks for a service at the tunnel's destination address,
+// and lists its ports in f, since the client may have used the wrong port.
 func (c *Case) diagnoseNoService(f *failures.Failure) {
 	f.Service = failures.Service{Port: c.TunnelDst.Port()}
 	if f.Said = c.TunnelDst.String(); !c.TunnelDst.IsValid() {
@@ -139,7 +153,9 @@ func (c *Case) diagnoseNoService(f *failures.Failure) {
 	}
 }
 
-// destination names the service: the one that the request was sent to, or that refused it.
+// fillService sets the service and subset in f. This is the service that the
+// request was routed to or, for a cause that concerns the requested service,
+// the one that the client addressed.
 func (c *Case) fillService(f *failures.Failure) {
 	name, requested := parseClusterName(c.Record.UpstreamCluster), parseClusterName(c.Record.FilterChain)
 	useRequested := c.Cause.OfAskedService() && requested.host != ""
@@ -154,7 +170,9 @@ func (c *Case) fillService(f *failures.Failure) {
 	fillServiceKindAndName(&f.Service)
 }
 
-// nameService makes of a host name what it is called in manifests.
+// fillServiceKindAndName derives from s.Host whether s is a Service or a
+// ServiceEntry, and fills in a Service's name and namespace if they are
+// missing.
 func fillServiceKindAndName(s *failures.Service) {
 	if rest, domain, ok := strings.Cut(s.Host, ".svc."); ok && domain != "" {
 		s.Kind = "Service"
@@ -166,7 +184,8 @@ func fillServiceKindAndName(s *failures.Service) {
 	}
 }
 
-// clusterName is what istiod puts into the names of clusters and chains: inbound-vip|80|http/v2|cart.shop.svc.cluster.local
+// clusterName holds the parts of a cluster or filter chain name generated by
+// istiod, such as "inbound-vip|80|http/v2|cart.shop.svc.cluster.local".
 type clusterName struct {
 	host, subset string
 	port         uint16
@@ -188,28 +207,32 @@ func parseClusterName(name string) (n clusterName) {
 	return n
 }
 
-// endpoint names the pod of the last attempt.
+// fillEndpoint sets the endpoint in f to the pod or address of the last
+// attempt.
 func (c *Case) fillEndpoint(f *failures.Failure) {
 	r := c.Record
 	if r.UpstreamHost == "" || strings.HasPrefix(r.UpstreamHost, "envoy://") && !r.UpstreamAddress.IsValid() {
 		return
 	}
 	f.Endpoint.Address = r.UpstreamAddress
-	if p := r.Destination; p != nil && p.Name != "" && f.Service.Kind == "Service" { // else the name is the ServiceEntry's
+	// Otherwise p names a ServiceEntry.
+	if p := r.Destination; p != nil && p.Name != "" && f.Service.Kind == "Service" {
 		f.Endpoint.Kind, f.Endpoint.Name, f.Endpoint.Namespace = "Pod", p.Name, p.Namespace
 	} else if !r.UpstreamAddress.IsValid() {
 		f.Endpoint.Name = r.UpstreamHost
 	}
 }
 
-// The limits of a connection pool, as a DestinationRule calls them.
+// The names of the connection pool limits in a DestinationRule, for use in
+// [Case.Setting].
 const (
 	MaxRequests    = "connectionPool.http.http2MaxRequests"
 	MaxPending     = "connectionPool.http.http1MaxPendingRequests"
 	MaxConnections = "connectionPool.tcp.maxConnections"
 )
 
-// most is the limit of the cluster that was reached.
+// breakerLimit returns the cluster's value for the circuit breaker named by
+// c.Setting, or 0 if it is unknown.
 func (c *Case) breakerLimit() uint32 {
 	if c.Cluster == nil {
 		return 0
@@ -226,7 +249,9 @@ func (c *Case) breakerLimit() uint32 {
 	return 0
 }
 
-// missing tells apart why there is no endpoint to send to.
+// diagnoseNoEndpoints refines the cause in f when the cluster has no usable
+// endpoint. All endpoints may be ejected, the subset may be empty, or a DNS
+// name may not resolve.
 func (c *Case) diagnoseNoEndpoints(f *failures.Failure) {
 	if c.Cluster == nil {
 		return

@@ -11,7 +11,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
 )
 
-// connection tells apart why there is no connection to the endpoint.
+// diagnoseConnectFailure refines the cause in f when no connection to the
+// endpoint could be established.
 func (c *Case) diagnoseConnectFailure(f *failures.Failure) {
 	connectErr, ok := errors.AsType[*cluster.ConnectError](c.Err)
 	if !ok {
@@ -25,7 +26,7 @@ func (c *Case) diagnoseConnectFailure(f *failures.Failure) {
 	}
 	throughTunnel, withTLS := c.endpointTransport()
 	switch statusErr, hasStatus := errors.AsType[*hbone.StatusError](c.Err); {
-	case hasStatus: // by the ztunnel in front of the endpoint
+	case hasStatus: // a response from the endpoint's ztunnel
 		switch statusErr.Status {
 		case http.StatusServiceUnavailable:
 			c.diagnoseClosedPort(f)
@@ -42,20 +43,22 @@ func (c *Case) diagnoseConnectFailure(f *failures.Failure) {
 	}
 }
 
-// way tells whether the endpoint is reached through its ztunnel, and whether it speaks TLS itself: if not, a failure of TLS was
-// that of the ztunnel.
+// endpointTransport reports whether the endpoint is reached through its
+// ztunnel, and whether the last hop uses TLS. If it does not, a TLS failure
+// came from the ztunnel.
 func (c *Case) endpointTransport() (throughTunnel, withTLS bool) {
 	if c.Host == nil {
 		return false, false
 	}
 	for _, h := range c.Host.Endpoint().Hops {
 		throughTunnel = throughTunnel || h.Connect != nil
-		withTLS = h.TLS != nil // the last one
+		withTLS = h.TLS != nil // only the last hop counts
 	}
 	return throughTunnel, withTLS
 }
 
-// tlsCause tells what was wrong with an endpoint's certificate, if that was it.
+// tlsCause classifies a TLS error as a name mismatch, another certificate
+// error, or a general handshake failure.
 func tlsCause(err error) failures.Cause {
 	switch v, ok := errors.AsType[*identity.VerifyError](err); {
 	case !ok:
@@ -66,10 +69,13 @@ func tlsCause(err error) failures.Cause {
 	return failures.TLSCertificate
 }
 
-// mostHosts bounds the look at other endpoints.
+// maxHostsInspected limits how many of a cluster's endpoints a diagnosis
+// examines.
 const maxHostsInspected = 100
 
-// closed tells a targetPort on which nothing has ever listened from an application that has ended.
+// diagnoseClosedPort refines the cause in f when the endpoint's port is closed.
+// If no endpoint of the cluster has ever accepted a connection, the targetPort
+// is probably wrong. Otherwise, the application is down.
 func (c *Case) diagnoseClosedPort(f *failures.Failure) {
 	f.Cause = failures.PortClosed
 	if c.Host == nil || c.Cluster == nil {

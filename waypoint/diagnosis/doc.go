@@ -1,10 +1,12 @@
-// Package diagnosis finds out why a request or a TCP session failed, when it has, and writes that into the proxy's log.
+// Package diagnosis determines why a request or TCP session failed, and writes
+// the result to the proxy's log.
 //
-// Whoever ends a request knows the kind of the failure, failures.Cause, and says it where it sets the response flag. [Case.Failure] adds what the
-// configuration knows of it: the objects of istiod's metadata, what the endpoints have done before, what there would have been instead. All of
-// that happens after a failure only; a request that succeeds does not come here.
+// The code that fails a request knows the kind of failure, a failures.Cause,
+// and records it along with the response flag. [Case.Failure] adds context from
+// the configuration: the objects named in istiod's metadata, the history of the
+// endpoints, and the routes or ports that exist instead of the requested ones.
+// This work happens only after a failure, so successful requests never reach
+// this package.
 //
-// [Log] counts them, and has lines written by package eventlog.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// [Log] counts the failures and logs them through package eventlog.
 package diagnosis

@@ -14,29 +14,33 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/eventlog"
 )
 
-// Log counts failures, and has lines written about them:
+// A Log counts failures and writes rate-limited log lines about them, such as:
 //
 //	level=WARN msg="request failed" request="GET /cart" host=cart.shop source=spiffe://… status=503 cause=no_endpoints reason="Service cart.shop port 80 has no endpoints: …" look_at="…" …
 //
-// A kind of failure is its cause, its reason and where the request was to go. All methods may be called from any goroutine.
+// Failures are grouped by cause, reason and destination. The methods may be
+// called from any goroutine.
 type Log struct {
 	events *eventlog.Log
 	counts [failures.NumCauses]atomic.Uint64
 }
 
-// Count is how often something has failed in one way since the start.
+// A FailureCount is the number of failures in one group so far, together with a
+// recent example.
 type FailureCount struct {
 	LogEntry
-	// ID tells apart what has the same cause and route, and another reason. It is the same for as long as the process runs.
+	// ID distinguishes groups that have the same cause and route but different
+	// reasons. It is stable for the life of the process.
 	ID    string    `json:"id"`
 	Count uint64    `json:"count"`
 	Last  time.Time `json:"last"`
 }
 
-// NewLog returns a log whose lines are among events.
+// NewLog returns a Log that writes its lines through events.
 func NewLog(events *eventlog.Log) *Log { return &Log{events: events} }
 
-// Diagnose finds out why something failed, notes that in its record, and counts it. A nil Log counts nothing.
+// Diagnose determines why the request in c failed, stores the result in
+// c.Record, and counts it. A nil Log stores the result but counts nothing.
 func (l *Log) Diagnose(c *Case) {
 	c.Record.Failure = c.Failure()
 	if l != nil {
@@ -44,10 +48,11 @@ func (l *Log) Diagnose(c *Case) {
 	}
 }
 
-// Tell counts a failure. r is not kept.
+// RecordFailure counts the failure f of the request r, and logs it subject to
+// rate limits. It does not retain r.
 func (l *Log) RecordFailure(r *telemetry.Record, f *failures.Failure) {
 	l.counts[f.Cause].Add(1)
-	reason := eventlog.HashReason(f.Said) + uint64(max(f.Status, 0)) //nolint:gosec // not negative
+	reason := eventlog.HashReason(f.Said) + uint64(max(f.Status, 0)) // never negative
 	if f.Phase != "" {
 		reason += eventlog.HashReason(string(f.Phase))
 	}
@@ -63,10 +68,11 @@ func (l *Log) RecordFailure(r *telemetry.Record, f *failures.Failure) {
 	}
 }
 
-// Run writes the lines until ctx ends, those of all who share the events.
+// Run runs the underlying [eventlog.Log] until ctx is canceled. This also
+// writes the lines of its other users.
 func (l *Log) Run(ctx context.Context) error { return l.events.Run(ctx) }
 
-// Counts returns how often each cause has come.
+// Counts returns the number of failures so far for each cause.
 func (l *Log) Counts() (counts [failures.NumCauses]uint64) {
 	for i := range l.counts {
 		counts[i] = l.counts[i].Load()
@@ -74,7 +80,8 @@ func (l *Log) Counts() (counts [failures.NumCauses]uint64) {
 	return counts
 }
 
-// All returns the kinds of failures that have come, the latest first, at most 500 and a few.
+// All returns the groups of failures that have occurred, most recent first.
+// There are at most 500, plus one per cause.
 func (l *Log) All() []FailureCount {
 	all := []FailureCount{}
 	for _, seen := range l.events.All() {
@@ -87,25 +94,28 @@ func (l *Log) All() []FailureCount {
 	return all
 }
 
-// Line is what is told of one failure, with strings of its own. What clients chose is cut and has no control characters.
+// A LogEntry describes one failure for the log and the admin endpoints. It owns
+// its strings. Values that clients control are truncated and contain no control
+// characters.
 type LogEntry struct {
 	Cause   failures.Cause `json:"cause"`
 	Reason  string         `json:"reason"`
 	Hint    string         `json:"look_at"`
-	Request string         `json:"request,omitempty"` // method and path; "" of a TCP session
+	Request string         `json:"request,omitempty"` // method and path; empty for TCP
 	Host    string         `json:"host,omitempty"`
 	Source  string         `json:"source,omitempty"`
 	Status  int            `json:"status,omitempty"`
-	// Flags are the response flags in words: "no healthy upstream (UH)".
+	// Flags describes the response flags in words, such as "no healthy upstream
+	// (UH)".
 	Flags string `json:"flags,omitempty"`
-	// Service is the one that the client called. Backend is set if a route sent the
-	// request to a different Service.
+	// Service is the one that the client called. Backend is set if a route sent
+	// the request to a different Service.
 	Service  string `json:"service,omitempty"`
 	Backend  string `json:"backend,omitempty"`
 	Route    string `json:"route,omitempty"`
 	Cluster  string `json:"cluster,omitempty"`
 	Endpoint string `json:"endpoint,omitempty"`
-	// RequestID finds the request's line in the access log.
+	// RequestID identifies the request's line in the access log.
 	RequestID string `json:"request_id,omitempty"`
 }
 
@@ -121,10 +131,10 @@ func newLogEntry(r *telemetry.Record, f *failures.Failure) *LogEntry {
 		l.Service, l.Backend = called, l.Service
 	}
 	if f.Cause == failures.NoService {
-		l.Cluster = "" // that where services are looked for
+		l.Cluster = "" // it names only the internal lookup cluster
 	}
 	if r.Method != "" {
-		path, _, _ := strings.Cut(r.OriginalPath(), "?") // a query may have secrets
+		path, _, _ := strings.Cut(r.OriginalPath(), "?") // the query may contain secrets
 		l.Request = failures.Clean(strings.TrimSuffix(r.Method+" "+path, " "))
 	}
 	if l.Source == "" && r.DownstreamRemote.IsValid() {
@@ -139,7 +149,7 @@ func newLogEntry(r *telemetry.Record, f *failures.Failure) *LogEntry {
 	return l
 }
 
-// Line implements [eventlog.Event].
+// LogLine implements [eventlog.Event].
 func (l *LogEntry) LogLine() (level slog.Level, message string, attrs []slog.Attr) {
 	message = "request failed"
 	if l.Request == "" {

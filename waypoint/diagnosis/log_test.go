@@ -11,7 +11,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/eventlog"
 )
 
-// written returns what the log says of failures.
+// captureLog calls record with a new Log and returns the lines that it writes.
 func captureLog(t *testing.T, record func(l *Log)) string {
 	t.Helper()
 	var b strings.Builder
@@ -25,7 +25,8 @@ func captureLog(t *testing.T, record func(l *Log)) string {
 	return b.String()
 }
 
-// Two reasons on one route are two lines, and two rows of /top.
+// TestDifferentReasonsAreLoggedSeparately verifies that two reasons on one
+// route produce two log lines and two rows in /top.
 func TestDifferentReasonsAreLoggedSeparately(t *testing.T) {
 	var all []FailureCount
 	lines := captureLog(t, func(l *Log) {
@@ -43,7 +44,8 @@ func TestDifferentReasonsAreLoggedSeparately(t *testing.T) {
 	}
 }
 
-// What a client chose stays in its line, and stays short. Line breaks of an error stay readable.
+// TestClientInputIsSanitized verifies that client input cannot break out of its
+// log line or make it long, and that a multi-line error stays readable.
 func TestClientInputIsSanitized(t *testing.T) {
 	line := captureLog(t, func(l *Log) {
 		l.RecordFailure(&telemetry.Record{

@@ -16,11 +16,11 @@ func IsAmbiguousStatus(status int) bool {
 	return status == http.StatusNotFound || status == http.StatusTooManyRequests
 }
 
-// A notice is the log event for a response that came from the application. It is
-// not a failure, so it is not counted in waypoint_failures_total.
+// A notice is the log event for a response that came from the application. It
+// is not a failure, so it is not counted in waypoint_failures_total.
 type notice struct{ line *LogEntry }
 
-// Line implements [eventlog.Event].
+// LogLine implements [eventlog.Event].
 func (n notice) LogLine() (slog.Level, string, []slog.Attr) {
 	_, _, attrs := n.line.LogLine()
 	out := attrs[:0]

@@ -8,11 +8,11 @@ import (
 )
 
 const (
-	// smallBody is a size that fits into the endpoint's initial flow-control window,
-	// so the endpoint cannot have slowed the upload down.
+	// smallBody is a size that fits into the endpoint's initial flow-control
+	// window, so the endpoint cannot have slowed the upload down.
 	smallBody = 64 << 10
-	// keepAliveRaceWindow is a generous round trip. An endpoint that closes a reused
-	// connection any later has probably received the request.
+	// keepAliveRaceWindow is a generous round trip. An endpoint that closes a
+	// reused connection any later has probably received the request.
 	keepAliveRaceWindow = time.Second
 )
 

@@ -13,10 +13,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// protocol finds out whether an endpoint gives no answer because it speaks another protocol than the name of its Service's port says.
+// diagnoseProtocol checks whether the endpoint failed to respond because it
+// uses a different protocol than the name of its Service port declares, and
+// updates f accordingly.
 func (c *Case) diagnoseProtocol(f *failures.Failure) {
 	if c.Cause == failures.EndpointReset {
-		f.Said = "" // what the socket said; only a reason that is shown tells failures apart
+		// Drop the socket error. It is not shown, and only a reason that is
+		// shown should distinguish failures.
+		f.Said = ""
 	}
 	expected := "HTTP/1.1"
 	if c.Record.UpstreamProtocol == "HTTP/2" {
@@ -35,20 +39,26 @@ func (c *Case) diagnoseProtocol(f *failures.Failure) {
 	}
 }
 
-// Answers tells whether an endpoint of a cluster has ever answered a request. If none has, its protocol may be the reason.
+// HasResponded reports whether any endpoint of c has ever responded
+// successfully to a request. If none has, the configured protocol may be wrong.
+// It returns true without checking for a cluster with more than
+// maxHostsInspected endpoints.
 func HasResponded(c *cluster.Cluster) bool {
 	hosts := c.Hosts()
 	return len(hosts) > maxHostsInspected ||
 		slices.ContainsFunc(hosts, func(h *cluster.Host) bool { return h.Stats.RequestsSuccess.Load() > 0 })
 }
 
-// complaints are what servers of TLS answer, in plain HTTP and with status 400, to a request without TLS: those of Go, nginx and Apache.
+// plaintextErrorMessages are the messages that the TLS servers of Go, nginx and
+// Apache send, in a plaintext 400 response, when they receive a request without
+// TLS.
 var plaintextErrorMessages = [][]byte{
 	[]byte("HTTP request to an HTTPS server"), []byte("plain HTTP request was sent to HTTPS port"),
 	[]byte("speaking plain HTTP to an SSL-enabled server port"),
 }
 
-// WantsTLS tells whether the body of an answer with status 400 says that the server wants TLS.
+// IsTLSRequiredResponse reports whether body, the body of a 400 response,
+// indicates that the server expects TLS.
 func IsTLSRequiredResponse(body []byte) bool {
 	return slices.ContainsFunc(plaintextErrorMessages, func(text []byte) bool { return bytes.Contains(body, text) })
 }

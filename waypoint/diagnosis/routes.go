@@ -10,7 +10,10 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 )
 
-// objectOf names the object that istiod has made something of: /apis/networking.istio.io/v1/namespaces/shop/virtual-service/cart
+// sourceObjectOf returns the Kubernetes object from which istiod generated the
+// resource with metadata m. It parses a path such as
+// "/apis/networking.istio.io/v1/namespaces/shop/virtual-service/cart", and
+// returns false if m has none.
 func sourceObjectOf(m *corev3.Metadata) (failures.Object, bool) {
 	_, path, _ := strings.Cut(configPath(m), "/namespaces/")
 	namespace, path, _ := strings.Cut(path, "/")
@@ -28,22 +31,25 @@ func configPath(m *corev3.Metadata) string {
 	return m.GetFilterMetadata()["istio"].GetFields()["config"].GetStringValue()
 }
 
-// ruleOf names the object that a route comes from. istiod makes VirtualServices of the routes of the Gateway API; of these only the route's name,
-// namespace.name.index, tells which it was.
+// routeSourceOf returns the Kubernetes object from which r was generated.
+// istiod converts Gateway API routes to synthetic VirtualServices, and only the
+// route's name, namespace.name.index, identifies the original HTTPRoute.
 func routeSourceOf(r *route.Route) failures.Object {
 	o, ok := sourceObjectOf(r.Metadata)
-	if !ok || !strings.Contains(o.Name, "~") { // which no name of Kubernetes has
+	if !ok || !strings.Contains(o.Name, "~") { // "~" appears only in synthetic names
 		return o
 	}
 	namespace, name, _ := strings.Cut(r.Name[:max(strings.LastIndexByte(r.Name, '.'), 0)], ".")
 	return failures.Object{Kind: "HTTPRoute", Name: name, Namespace: namespace}
 }
 
-// mostRules bounds what is said of rules that do not match: a client can ask for what is not there as often as it likes. It is one more than a
-// sentence has, so that it can say that there are more.
+// maxRulesListed limits how many non-matching rules are collected, because a
+// client can request a missing path as often as it likes. It is one more than a
+// message lists, so that the message can indicate that there are more.
 const maxRulesListed = 6
 
-// nearest says what rules there are, for a request that none matches.
+// diagnoseNoRoute describes, for a request that matches no route, the rule that
+// matches only its path or else the rules that exist for its host.
 func (c *Case) diagnoseNoRoute(f *failures.Failure) {
 	if c.Routes == nil || c.Request == nil {
 		return
@@ -59,7 +65,8 @@ func (c *Case) diagnoseNoRoute(f *failures.Failure) {
 	var from []failures.Object
 	for i, r := range host.Routes[:min(len(host.Routes), maxRulesListed)] {
 		f.Has = append(f.Has, failures.Clean(r.Match.DescribePath()))
-		if i > 0 && r.Name == "" && configPath(r.Metadata) == configPath(host.Routes[i-1].Metadata) { // the next rule of a VirtualService
+		// Same VirtualService as the previous rule.
+		if i > 0 && r.Name == "" && configPath(r.Metadata) == configPath(host.Routes[i-1].Metadata) {
 			continue
 		}
 		if o := routeSourceOf(r); o.Name != "" && !slices.Contains(from, o) {
@@ -71,7 +78,8 @@ func (c *Case) diagnoseNoRoute(f *failures.Failure) {
 	}
 }
 
-// settingOf is what a timeout of a VirtualService is called in the object that sets it.
+// timeoutFieldName translates setting, a timeout's name in a VirtualService, to
+// its field name in the object o that configures it.
 func timeoutFieldName(o failures.Object, setting string) string {
 	virtualService := o.Kind == "VirtualService"
 	switch {

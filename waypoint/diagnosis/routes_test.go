@@ -14,7 +14,8 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 )
 
-// rule is a route as istiod makes it of an object.
+// routeJSON returns the JSON of a route as istiod generates it from the named
+// VirtualService.
 func routeJSON(object, name, match string) string {
 	return fmt.Sprintf(
 		`{"name":%q,"match":%s,"route":{"cluster":"c"},"metadata":{"filter_metadata":{"istio":{"config":"/apis/networking.istio.io/v1/namespaces/shop/virtual-service/%s"}}}}`,
@@ -35,7 +36,9 @@ func compileRoutes(t testing.TB, rules ...string) *route.Config {
 	return c
 }
 
-// A request that no rule matches is told of all objects that have rules for its host, or of the one whose rule nearly fits.
+// TestNoRouteListsNearestRules verifies that the reason for an unmatched
+// request names the object whose rule nearly matches, or else all objects with
+// rules for its host.
 func TestNoRouteListsNearestRules(t *testing.T) {
 	all := compileRoutes(t,
 		routeJSON("cart", "", `{"prefix":"/cart"}`),
@@ -58,7 +61,8 @@ func TestNoRouteListsNearestRules(t *testing.T) {
 	}
 }
 
-// Some destinations are not called by their name.
+// TestNoDestinationReasons verifies the reasons for missing destinations,
+// including istiod's placeholder clusters, whose names must not be shown.
 func TestNoDestinationReasons(t *testing.T) {
 	to := compileRoutes(t,
 		routeJSON("shop~80~cart.shop.svc.cluster.local", "shop.api.0", `{"prefix":"/"}`)).VirtualHosts[0].Routes[0]
@@ -79,7 +83,8 @@ func TestNoDestinationReasons(t *testing.T) {
 	}
 }
 
-// What a client can bring about as often as it likes has to be cheap.
+// BenchmarkNoRoute measures the diagnosis of an unmatched request, which must
+// be cheap because a client can trigger it at will.
 func BenchmarkNoRoute(b *testing.B) {
 	var rules []string
 	for i := range 50 {

@@ -1,11 +1,13 @@
-// Package eventlog writes into the proxy's log what becomes of requests that are denied or fail, so that the log stays short whatever happens, and
-// nobody waits for it.
+// Package eventlog writes denied and failed requests to the proxy's log. It
+// rate-limits the output, so that the log stays short under any load, and it
+// never blocks a request on a write.
 //
-// Events are told apart by [Kind]. The first of a kind has a line at once. Those that follow are counted, and every ten seconds a line has the latest
-// example and their number, times. All kinds together have at most five lines at once, and two in each second that follows. What is new goes first: a cause,
-// or a policy, that nobody has heard of for an hour has lines of its own for that, so that it never waits for old ones that repeat.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// Events are grouped by [Kind]. The first event of a kind is logged
+// immediately. Later events are counted, and every ten seconds one line reports
+// a recent example with the count in the "times" attribute. Across all kinds,
+// at most two lines per second are written, with a burst of five. A cause or
+// policy that has not been logged in the past hour has priority and a separate
+// limit, so it never waits behind repeating events.
 package eventlog
 
 import (
@@ -18,72 +20,79 @@ import (
 )
 
 const (
-	// again is how long events of a kind are counted before there is another line about them.
+	// repeatInterval is the minimum time between two lines for the same kind.
 	repeatInterval = 10 * time.Second
-	// linesPerSecond bounds the lines about what is known, and burst those that come at once. What is new has as many again, and more at once: a
-	// configuration can break many things in many ways.
+	// linesPerSecond and repeatBurst limit the lines for known causes. New
+	// causes have a separate limit with the same rate and the larger
+	// newCauseBurst, because one configuration change can break many things in
+	// many ways.
 	linesPerSecond, repeatBurst, newCauseBurst = 2, 5, 20
-	// maxKinds bounds what is told apart, and maxReasons the reasons of one cause at one place: clients may have a say in them.
+	// maxKinds limits the number of distinct kinds. maxReasons limits the
+	// number of reasons per cause and location, because clients can influence
+	// the reason.
 	maxKinds, maxReasons = 500, 10
-	// forgetAfter is how long a kind is remembered that does not come again.
+	// kindTTL is how long a kind is remembered after its last event.
 	kindTTL = time.Hour
 )
 
 // A Kind groups the events that are counted together. Reason is the only field
 // that may depend on text that a client chooses.
 type Kind struct {
-	Cause      string // the cause of a failure, or the policy
-	Location   string // a cluster, a filter chain, or a client's identity
+	Cause      string // the failure cause, or the policy
+	Location   string // cluster, filter chain or client identity
 	Chain      string // the filter chain, which separates Services
 	Route      string
-	ReasonHash uint64 // of [Reason]; 0: there is one reason only
+	ReasonHash uint64 // from [HashReason]; 0 if unused
 }
 
-// Event is an example of its kind, with strings of its own.
+// An Event is an example of its [Kind] that can be logged later. It must own
+// its strings and not refer to the memory of a request.
 type Event interface {
-	// Line is what the log says.
+	// LogLine returns the level, message and attributes of the event's log
+	// line.
 	LogLine() (level slog.Level, message string, attrs []slog.Attr)
 }
 
-// Log counts events and writes lines. All methods may be called from any goroutine.
+// A Log counts events and writes rate-limited lines about them. Its methods may
+// be called from any goroutine.
 type Log struct {
 	log  *slog.Logger
 	wake chan struct{}
 
 	mu             sync.Mutex
 	kinds          map[Kind]*Counter
-	causeLoggedAt  map[Kind]*time.Time // when something was told last, by what and reason alone
-	reasonCounts   map[Kind]int        // how many a place has
-	pending        []*Counter          // those that have something to tell, the first one first
+	causeLoggedAt  map[Kind]*time.Time // keyed by Cause and ReasonHash only
+	reasonCounts   map[Kind]int        // distinct reasons per cause and location
+	pending        []*Counter          // counters with a line to write, in order
 	repeatBucket   tokenBucket
 	newCauseBucket tokenBucket
 	lastSweep      time.Time
 }
 
-// Tally counts the events of a kind.
+// A Counter counts the events of one [Kind].
 type Counter struct {
 	log           *Log
 	kind          Kind
 	count         uint64
 	lastEventAt   time.Time
-	latestExample Event // the latest example
+	latestExample Event // returned by Log.All
 
-	countSinceLine   int        // since the last line
-	pendingExample   Event      // the example that the next line has
-	exampleRequested bool       // somebody is making it
-	loggedAt         time.Time  // when the last line was written
-	causeLoggedAt    *time.Time // likewise, of all kinds with the same cause and reason
+	countSinceLine   int
+	pendingExample   Event      // for the next line
+	exampleRequested bool       // until the next line is written
+	loggedAt         time.Time  // time of the last line
+	causeLoggedAt    *time.Time // shared by kinds with this cause and reason
 }
 
-// Seen is what is known of a kind.
+// A Summary describes the events of one [Kind] that have occurred so far.
 type Summary struct {
 	Kind  Kind
 	Event Event
-	Count uint64 // since the start
+	Count uint64 // total number of events
 	Last  time.Time
 }
 
-// New returns a log. log may be nil: then it only counts.
+// New returns a Log that writes to log. If log is nil, events are only counted.
 func New(log *slog.Logger) *Log {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
@@ -95,7 +104,9 @@ func New(log *slog.Logger) *Log {
 	}
 }
 
-// Count counts an event. If the next line needs an example, it returns where to [Tally.Show] this one; nil: it does not.
+// Count counts an event of kind k. If the next line for k still needs an
+// example, Count returns the kind's Counter, and the caller must pass the event
+// to [Counter.SetExample]. Otherwise it returns nil.
 func (l *Log) Count(k Kind) *Counter {
 	now := time.Now()
 	l.mu.Lock()
@@ -111,7 +122,8 @@ func (l *Log) Count(k Kind) *Counter {
 	return t
 }
 
-// Show makes e the example of the kind, and has it written.
+// SetExample stores e as the example for the Counter's kind, and queues a line
+// for writing.
 func (t *Counter) SetExample(e Event) {
 	l := t.log
 	l.mu.Lock()
@@ -120,16 +132,19 @@ func (t *Counter) SetExample(e Event) {
 	l.mu.Unlock()
 	select {
 	case l.wake <- struct{}{}:
-	default: // it is awake
+	default: // a wakeup is already pending
 	}
 }
 
-// tally finds or makes the one of a kind, under the lock.
+// counterLocked returns the Counter for k, creating it if necessary. If
+// maxKinds or maxReasons is reached, it returns the Counter of a more general
+// kind. The caller must hold l.mu.
 func (l *Log) counterLocked(k Kind, now time.Time) *Counter {
 	if t := l.kinds[k]; t != nil {
 		return t
 	}
-	if len(l.kinds) >= maxKinds && now.Sub(l.lastSweep) >= time.Minute { // not each time: it looks at everything
+	// A sweep is costly, so limit its rate.
+	if len(l.kinds) >= maxKinds && now.Sub(l.lastSweep) >= time.Minute {
 		l.sweepLocked(now)
 	}
 	location := k
@@ -152,7 +167,8 @@ func (l *Log) counterLocked(k Kind, now time.Time) *Counter {
 	return t
 }
 
-// sweep forgets what has not come for long.
+// sweepLocked removes the kinds that have had no event for kindTTL. The caller
+// must hold l.mu.
 func (l *Log) sweepLocked(now time.Time) {
 	l.lastSweep = now
 	maps.DeleteFunc(l.kinds, func(_ Kind, t *Counter) bool {
@@ -168,7 +184,7 @@ func (l *Log) sweepLocked(now time.Time) {
 	maps.DeleteFunc(l.causeLoggedAt, func(_ Kind, at *time.Time) bool { return !used[at] })
 }
 
-// Run writes lines until ctx ends.
+// Run writes log lines until ctx is canceled.
 func (l *Log) Run(ctx context.Context) error {
 	timer := time.NewTimer(repeatInterval)
 	defer timer.Stop()
@@ -199,12 +215,13 @@ func (l *Log) write(e Event, times int) {
 	l.log.LogAttrs(context.Background(), level, message, attrs...)
 }
 
-// due takes out what may be written now. nil: there is nothing, and wait is when to look again.
+// nextLine dequeues a line that the rate limits allow to be written now. If
+// there is none, t is nil and wait is the time until the next check.
 func (l *Log) nextLine(now time.Time) (t *Counter, times int, event Event, wait time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	wait = time.Hour
-	first, next := -1, -1 // the first one whose cause is new, or that is not
+	first, next := -1, -1 // candidates with a new and a known cause
 	for i, t := range l.pending {
 		left := t.loggedAt.Add(repeatInterval).Sub(now)
 		switch {
@@ -234,7 +251,8 @@ func (l *Log) nextLine(now time.Time) (t *Counter, times int, event Event, wait 
 	return t, times, event, 0
 }
 
-// All returns the kinds that have come, the latest first: at most 500, and one more for each cause.
+// All returns a summary of each known kind, most recent first. There are at
+// most 500, plus one per cause.
 func (l *Log) All() []Summary {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -248,7 +266,7 @@ func (l *Log) All() []Summary {
 	return all
 }
 
-// bucket holds the lines that may be written now. It is full at first.
+// A tokenBucket limits the rate of log lines. It starts full.
 type tokenBucket struct {
 	size, used float64
 	updatedAt  time.Time
@@ -264,8 +282,9 @@ func (b *tokenBucket) take(now time.Time) bool {
 	return true
 }
 
-// Reason is a number for a sentence that is the same for all that differ in their numbers and quoted parts alone: these are the times, the addresses and what
-// clients have said.
+// HashReason returns a hash of sentence that ignores digits and quoted strings.
+// Messages that differ only in times, addresses or client input therefore have
+// the same hash.
 func HashReason(sentence string) uint64 {
 	const offset, prime = 14695981039346656037, 1099511628211 // FNV-1a
 	sum, quoted := uint64(offset), false

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// book notes when lines came.
+// A lineRecorder records each log line and the time at which it was written.
 type lineRecorder struct {
 	mu    sync.Mutex
 	lines []string
@@ -26,7 +26,7 @@ func (b *lineRecorder) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// within runs f beside a log, in a bubble whose time passes by itself.
+// withRunningLog calls f with a running Log inside a synctest bubble.
 func withRunningLog(t *testing.T, f func(l *Log, b *lineRecorder)) {
 	synctest.Test(t, func(t *testing.T) {
 		b := &lineRecorder{}
@@ -42,7 +42,7 @@ func withRunningLog(t *testing.T, f func(l *Log, b *lineRecorder)) {
 	})
 }
 
-// example is an event of a test.
+// A testEvent is an Event that logs its string value as the message.
 type testEvent string
 
 func (e testEvent) LogLine() (slog.Level, string, []slog.Attr) { return slog.LevelWarn, string(e), nil }
@@ -53,7 +53,9 @@ func recordEvent(l *Log, k Kind, text string) {
 	}
 }
 
-// The first event of a kind is told at once, and those that follow by their number, with an example of theirs.
+// TestFirstEventLoggedThenAggregated verifies that the first event of a kind is
+// logged immediately, and that later events are logged as a count with one
+// example.
 func TestFirstEventLoggedThenAggregated(t *testing.T) {
 	withRunningLog(t, func(l *Log, b *lineRecorder) {
 		a := Kind{Cause: "no_endpoints", Location: "a"}
@@ -76,7 +78,9 @@ func TestFirstEventLoggedThenAggregated(t *testing.T) {
 	})
 }
 
-// Forty services fail alike, and have for a while. What is new has its line at once: another cause, and the same cause with another reason.
+// TestNewCausesAreLoggedImmediately verifies that a new cause, or a known cause
+// with a new reason, is logged immediately while forty services keep failing in
+// the same way.
 func TestNewCausesAreLoggedImmediately(t *testing.T) {
 	withRunningLog(t, func(l *Log, b *lineRecorder) {
 		for range 600 {
@@ -99,7 +103,8 @@ func TestNewCausesAreLoggedImmediately(t *testing.T) {
 	})
 }
 
-// However many kinds there are, and however often they come, there are a few lines a second.
+// TestLineRateIsLimited verifies that only a few lines per second are written,
+// regardless of the number of kinds and events.
 func TestLineRateIsLimited(t *testing.T) {
 	withRunningLog(t, func(l *Log, b *lineRecorder) {
 		for range 60 {
@@ -120,12 +125,13 @@ func TestLineRateIsLimited(t *testing.T) {
 	})
 }
 
-// Clients have a say in reasons. One that makes up many hides no other cause, and no other service.
+// TestManyReasonsDoNotHideOtherEvents verifies that a client that provokes many
+// different reasons cannot suppress the lines for other causes or services.
 func TestManyReasonsDoNotHideOtherEvents(t *testing.T) {
 	withRunningLog(t, func(l *Log, b *lineRecorder) {
 		for i := range 10_000 {
 			recordEvent(l, Kind{Cause: "token_refused", Location: "a", ReasonHash: uint64(i + 1)},
-				"made up") //nolint:gosec // small
+				"made up") // i is small
 		}
 		recordEvent(l, Kind{Cause: "token_refused", Location: "b", ReasonHash: 7}, "other")
 		if n := len(l.kinds); n != maxReasons+2 {

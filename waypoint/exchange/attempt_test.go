@@ -14,7 +14,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
-// The record lists the earlier attempts that have had a connection, each once.
+// TestRecordListsEarlierConnections verifies that the record lists each earlier
+// attempt that had a connection exactly once.
 func TestRecordListsEarlierConnections(t *testing.T) {
 	a := &attempt{env: &Env{LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil }}}
 	a.recordEndpoint(&compiled.Endpoint{DisplayName: "first"})
@@ -26,7 +27,6 @@ func TestRecordListsEarlierConnections(t *testing.T) {
 	}
 }
 
-// No endpoint is dialled for a client that has gone.
 func TestDialSkippedAfterClientAbort(t *testing.T) {
 	a := &attempt{}
 	a.onDownstreamReset(&message.ResetError{})
@@ -35,7 +35,9 @@ func TestDialSkippedAfterClientAbort(t *testing.T) {
 	}
 }
 
-// A head without a body is sent at once, and so is that of an upgrade, whose bytes wait for the answer.
+// TestHeadersAreFlushedImmediately verifies that the headers are flushed for a
+// request without a body, and for an upgrade, whose data must wait for the
+// response.
 func TestHeadersAreFlushedImmediately(t *testing.T) {
 	for _, upgrade := range []string{"", "websocket"} {
 		up := &recordingStream{}
@@ -47,7 +49,8 @@ func TestHeadersAreFlushedImmediately(t *testing.T) {
 	}
 }
 
-// The stream of a request that its protocol refuses is given up.
+// TestUnsendableRequestIsReset verifies that the upstream stream is reset if
+// its codec rejects the request.
 func TestUnsendableRequestIsReset(t *testing.T) {
 	a, up := &attempt{}, &recordingStream{}
 	a.lease.Stream = up
@@ -57,12 +60,14 @@ func TestUnsendableRequestIsReset(t *testing.T) {
 	}
 }
 
-// unanswered is an endpoint's stream that ends before a head.
+// A noResponseStream is an upstream stream that ends before any response
+// headers.
 type noResponseStream struct{ recordingStream }
 
 func (*noResponseStream) ReadHead(*message.Head) (bool, error) { return false, io.EOF }
 
-// A stream without an answer is given up, and the failure names its endpoint.
+// TestMissingResponseNamesEndpoint verifies that a stream without a response is
+// reset, and that the failure identifies the endpoint.
 func TestMissingResponseNamesEndpoint(t *testing.T) {
 	a, up, host := &attempt{}, &noResponseStream{}, &cluster.Host{}
 	a.lease.Stream, a.lease.Host = up, host
@@ -72,7 +77,8 @@ func TestMissingResponseNamesEndpoint(t *testing.T) {
 	}
 }
 
-// What an error of the endpoint's stream means, and whether it may be a kept connection that has just run out.
+// TestClassifyStreamError verifies the end reason for each upstream stream
+// error, and whether the error indicates a stale keep-alive connection.
 func TestClassifyStreamError(t *testing.T) {
 	for _, c := range []struct {
 		err                  error

@@ -14,41 +14,56 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// replayLimit is the size up to which a request body is always kept for another
-// attempt, and is sent without a goroutine if it has arrived. Larger bodies are
-// kept only as reserveForRetry allows.
+// replayLimit is the size up to which a request body is always buffered for a
+// retry, and is sent without a separate goroutine if it has already arrived.
+// Larger bodies are buffered only if reserveForRetry allows it.
 const replayLimit = 64 << 10
 
-// lateBody is how long a client may take to finish a request that has been answered already, before an HTTP/1.1 connection is
-// closed under it; Envoy's delayed_close_timeout.
+// delayedCloseTimeout is how long an HTTP/1.1 client may take to finish sending
+// a request after the response is complete, before its connection is closed. It
+// corresponds to Envoy's delayed_close_timeout.
 const delayedCloseTimeout = time.Second
 
-// requestBody carries the request's body from the client to the attempt in progress.
+// A requestBody forwards the request body from the client to the current
+// attempt.
 //
-// When the whole body is there already it is sent by the request's own goroutine. Otherwise a goroutine of its own, the pump,
-// reads from the client and writes to sink, until the client's end; it outlives an attempt, but sends to one only.
+// If the whole body has already arrived, the request's goroutine sends it.
+// Otherwise a separate goroutine, the pump, copies from the client to the
+// upstream stream until the body ends. The pump may outlive an attempt, but it
+// writes to only one.
 type requestBody struct {
 	e *exchange
 
-	// What is kept for another attempt is everything read so far, unless it was too much.
+	// The chain's buffer holds everything read so far for a retry, unless the
+	// body is too large.
 	bodyFilterChain
-	none           bool // the request ended with its head
-	discarded      bool
-	pumpStarted    bool        // the pump was started
-	hasRetryPolicy bool        // set when the pump starts, because a 1xx response changes the retry policy
-	fullyBuffered  atomic.Bool // the pump has kept the whole body, but may still be sending it
-	pumpDone       chan struct{}
-	outOfMemory    bool // there was no memory for what a filter wanted
-	// writeFailed is set if a write to sink failed, as a blocked write does when the
-	// request ends. It is guarded by mu.
+	none        bool // the request has no body
+	discarded   bool
+	pumpStarted bool // the pump goroutine was started
+	// hasRetryPolicy is set when the pump starts, because a 1xx response
+	// changes the retry policy.
+	hasRetryPolicy bool
+	// fullyBuffered is true once the pump has buffered the whole body. It may
+	// still be sending it.
+	fullyBuffered atomic.Bool
+	pumpDone      chan struct{}
+	outOfMemory   bool // a filter's ReadBody exceeded the budget
+	// writeFailed is set if a write to sink failed, as a blocked write does
+	// when the request ends. It is guarded by mu.
 	writeFailed     bool
-	responseStarted atomic.Bool   // the response has begun, so there will be no retry
-	mirrors         []*mirrorBody // of requests that are mirrored while the body is still coming
+	responseStarted atomic.Bool // no retry is possible any more
+	// mirrors are the mirrored requests that started before the whole body
+	// arrived.
+	mirrors []*mirrorBody
 
-	errorReply atomic.Pointer[filter.Reply] // the answer to a body that breaks the rules, of its protocol or of a filter; nil: it does not, so far
+	// errorReply is the local reply for a body that violates its protocol or
+	// that a filter rejected. It is nil while the body is valid.
+	errorReply atomic.Pointer[filter.Reply]
 
-	mu       sync.Mutex     // held during a Write to sink, which may last until sink is reset
-	upstream message.Stream // where the pump writes; nil: nowhere
+	// mu is held during a write to upstream, which may block until that stream
+	// is reset.
+	mu       sync.Mutex
+	upstream message.Stream // where the pump writes; may be nil
 }
 
 func (b *requestBody) release() {
@@ -59,18 +74,18 @@ func (b *requestBody) release() {
 		b.hasRetryPolicy, b.writeFailed = false, false
 	}
 	b.none, b.discarded, b.pumpStarted, b.pumpDone, b.upstream, b.outOfMemory = false, false, false, nil, nil, false
-	if b.errorReply.Load() != nil { // a store costs more than a look
+	if b.errorReply.Load() != nil { // a load is cheaper than a store
 		b.errorReply.Store(nil)
 	}
 }
 
-// replayable tells whether the request can be sent again.
+// canReplay reports whether the body can be sent again in another attempt.
 func (b *requestBody) canReplay() bool {
 	return b.none || !b.pumpStarted && !b.complete || !b.isPumping() && b.complete && !b.discarded ||
 		b.fullyBuffered.Load()
 }
 
-// pumping tells whether the pump is at work.
+// isPumping reports whether the pump goroutine is running.
 func (b *requestBody) isPumping() bool {
 	if !b.pumpStarted {
 		return false
@@ -83,14 +98,17 @@ func (b *requestBody) isPumping() bool {
 	}
 }
 
-// send sends what there is of the body to a new attempt.
+// send sends the available part of the body to the new upstream stream up. It
+// starts the pump if the body is incomplete or larger than replayLimit.
 func (b *requestBody) send(up message.Stream) error {
 	e := b.e
 	if b.pumpStarted {
-		<-b.pumpDone // The previous attempt was reset, which ends the pump's last write.
+		// The previous attempt was reset, which ends the pump's last write.
+		<-b.pumpDone
 	}
 	if !b.complete && !b.readIfComplete() || len(b.buffered) > replayLimit {
-		// The head goes first: from here on the pump is the stream's writer.
+		// Flush the headers first, because the pump is the stream's only writer
+		// from now on.
 		err := up.Flush()
 		b.startPump(up)
 		return err
@@ -100,12 +118,14 @@ func (b *requestBody) send(up message.Stream) error {
 			return err
 		}
 	}
-	e.invalidateClock() // a Write may
+	e.invalidateClock() // Write may have blocked
 	e.markRequestComplete(e.elapsed())
 	return up.CloseWrite(b.trailer)
 }
 
-// collect reads a body that is there completely, without waiting; false if it is not.
+// readIfComplete reads the body into the buffer if all of it has arrived and it
+// fits replayLimit. It never blocks, and reports whether the body has been read
+// completely.
 func (b *requestBody) readIfComplete() bool {
 	if b.none || b.complete {
 		return true
@@ -116,10 +136,11 @@ func (b *requestBody) readIfComplete() bool {
 	return b.readAll() == nil
 }
 
-// source is where the body comes from: the client, unless a filter gives it.
+// source returns the reader of the body: the downstream stream, or the
+// replacement that a filter has supplied.
 func (b *requestBody) source() bodyReader { return b.sourceOr(b.e.downstream) }
 
-// readAll takes a body that is there completely.
+// readAll reads a body that has fully arrived into the buffer.
 func (b *requestBody) readAll() error {
 	for {
 		if len(b.buffered) == cap(b.buffered) {
@@ -131,17 +152,21 @@ func (b *requestBody) readAll() error {
 			b.recordReadError(failed)
 			return failed
 		}
-		b.buffered = append(b.buffered, p...) // mostly onto itself
+		b.buffered = append(b.buffered, p...) // usually copies p onto itself
 		if b.complete {
 			return nil
 		}
 	}
 }
 
-// took sends what a Read of the client's stream has given through the filters, and returns what the endpoint gets of it. Of the Read's errors
-// only io.EOF, the end in order, concerns it.
+// processRead passes p, the result of a Read from the client, through the body
+// filters and on to the mirrors. It returns the bytes to send upstream. If err
+// is io.EOF, it ends the body and returns a nil error. Other errors are passed
+// through.
 func (b *requestBody) processRead(p []byte, err error) (_ []byte, failed error) {
-	if !b.hasReplacement() { // else they are counted where a filter takes them
+	// Otherwise the bytes are counted when the filter that took the body reads
+	// them.
+	if !b.hasReplacement() {
 		b.e.rec.BytesReceived += uint64(len(p))
 	}
 	if p, failed = b.filterChunk(p, err == io.EOF, b.source()); failed != nil {
@@ -158,8 +183,9 @@ func (b *requestBody) processRead(p []byte, err error) (_ []byte, failed error) 
 	return p, err
 }
 
-// sendAhead is the pump's first step: what was read ahead goes first. true: that was all of the body. What is too much for another attempt is
-// then forgotten.
+// sendBuffered is the pump's first step. It sends the bytes that were read
+// ahead, and reports whether they were the whole body. It then discards them if
+// they are too large to keep for a retry.
 func (b *requestBody) sendBuffered() (all bool) {
 	if len(b.buffered) == 0 && !b.complete {
 		return false
@@ -186,14 +212,16 @@ func (b *requestBody) pump() {
 	defer close(b.pumpDone)
 	e := b.e
 	defer func() {
-		if p := recover(); p != nil { // of a filter that looks at bodies: it must not end the process, nor pass for a whole body
+		// A panic in a body filter must not crash the process or make the body
+		// look complete.
+		if p := recover(); p != nil {
 			e.env.Logger.Error("filter panicked while processing a request body", "panic", p, "stack",
 				string(debug.Stack()))
 			e.downstream.Reset(message.InternalError)
 			b.resetUpstream(message.InternalError)
 		}
 	}()
-	if b.errorReply.Load() != nil { // in what was there at once
+	if b.errorReply.Load() != nil { // the part read earlier was invalid
 		b.resetUpstream(message.Cancel)
 		return
 	}
@@ -222,11 +250,16 @@ func (b *requestBody) pump() {
 			b.fullyBuffered.Store(!b.discarded)
 			b.write(p, true)
 			return
-		case err != nil: // the client gave up, or broke the rules in mid-body
+		case err != nil:
+			// The client disconnected or violated the protocol in the middle of
+			// the body.
 			p.Free()
-			if r, ok := errors.AsType[*message.ResetError](err); ok && r.ConnLost { // its connection ended within the request: it has gone like one that resets
+			// A connection that closes in the middle of a request is treated
+			// like a client reset.
+			if r, ok := errors.AsType[*message.ResetError](err); ok && r.ConnLost {
 				e.onDownstreamReset(r)
-				e.downstream.Reset(message.Cancel) // nobody answers, and that is no error of ours
+				// No response is sent, and this is not an internal error.
+				e.downstream.Reset(message.Cancel)
 			}
 			b.recordReadError(err)
 			b.resetUpstream(message.Cancel)
@@ -236,7 +269,7 @@ func (b *requestBody) pump() {
 	}
 }
 
-// resetSink gives up the attempt in progress, if there is one still.
+// resetUpstream resets the current attempt's stream, if the pump still has one.
 func (b *requestBody) resetUpstream(code message.ResetCode) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -246,13 +279,17 @@ func (b *requestBody) resetUpstream(code message.ResetCode) {
 	}
 }
 
-// mayFit tells whether the body may be short enough to be kept. One that says that it is not is not collected in vain.
+// mayFitRetryBuffer reports whether the body may be small enough to buffer for
+// a retry. It returns false if Content-Length exceeds the limit, so that such a
+// body is not buffered needlessly.
 func (b *requestBody) mayFitRetryBuffer() bool {
 	n, err := strconv.ParseUint(b.e.req.Fields.Value(header.ContentLength), 10, 63)
-	return err != nil || n <= uint64(b.retryLimit()) //nolint:gosec // The limit is positive.
+	return err != nil || n <= uint64(b.retryLimit()) // The limit is positive.
 }
 
-// next waits for a piece. A client that takes its time costs a small buffer meanwhile, or none if its side has blocks to give.
+// readChunk waits for the next chunk of the body. While it waits for a slow
+// client it holds only a small buffer, or none if the downstream stream
+// supports blocks.
 func (b *requestBody) readChunk() (message.Chunk, error) {
 	if b.hasReplacement() {
 		return message.ReadChunk(b.detached.replacement.Read, maxFilterChunk)
@@ -265,7 +302,9 @@ func (b *requestBody) readChunk() (message.Chunk, error) {
 	return message.ReadChunk(b.e.downstream.Read, available)
 }
 
-// write sends to the attempt in progress, if there is one still. Its errors show on the attempt's reading side.
+// write sends p to the current attempt, if there is one, and ends the body if
+// end is true. Write errors are not returned, because the attempt sees them
+// when it reads the response.
 func (b *requestBody) write(p message.Chunk, end bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -289,18 +328,21 @@ func (b *requestBody) write(p message.Chunk, end bool) {
 	}
 }
 
-// detach ends the pump's use of an attempt's stream, before the stream is given back: a body that is not complete resets it.
+// detach stops the pump from using up, before that stream is released. It
+// resets up if the pump is still running.
 func (b *requestBody) detach(up message.Stream) {
 	if !b.isPumping() {
 		return
 	}
-	up.Reset(message.Cancel) // ends a Write in progress
+	up.Reset(message.Cancel) // interrupts a blocked Write
 	b.mu.Lock()
 	b.upstream = nil
 	b.mu.Unlock()
 }
 
-// noteBroken notes an error of reading from the client, if there is one, before the attempt in progress is reset for it: whoever sees the reset asks why.
+// recordReadError records an error from reading the request body, if err is not
+// nil. It must be called before the upstream stream is reset, because the
+// goroutine that sees the reset looks up its cause.
 func (b *requestBody) recordReadError(err error) {
 	if err == nil || errors.Is(err, errMessageEnded) || b.errorReply.Load() != nil {
 		return
@@ -312,13 +354,17 @@ func (b *requestBody) recordReadError(err error) {
 	} else if b.filterFailed {
 		b.errorReply.Store(new(filterError.replyWithReason(err.Error())))
 	} else if r, ok := errors.AsType[*message.ResetError](err); ok && (r.Remote || r.ConnLost) &&
-		b.e.expiredReason() == nil { // a timeout ends the reading itself
-		b.e.onDownstreamReset(r) // who reads may learn that the client has gone before the connection has told of it
+		// A timeout also interrupts the read, but is not a client reset.
+		b.e.expiredReason() == nil {
+		// The reader may see the reset before the connection's OnReset callback
+		// runs.
+		b.e.onDownstreamReset(r)
 	}
 }
 
-// unfinished tells whether the client is in the middle of a body that has been read in part, and of which nobody wants the rest. Envoy then
-// ends an HTTP/1.1 connection with the answer.
+// isPartiallyRead reports whether the client is still sending a body that has
+// been read in part and whose remainder is not needed. In that case Envoy
+// closes an HTTP/1.1 connection after the response.
 func (b *requestBody) isPartiallyRead() bool {
 	switch {
 	case b.none:
@@ -329,21 +375,24 @@ func (b *requestBody) isPartiallyRead() bool {
 		return true
 	case b.pumpStarted:
 		return b.isPumping()
-	case b.complete || len(b.buffered) == 0: // a body that nobody has looked at is the codec's business
+	case b.complete || len(b.buffered) == 0: // the codec handles an unread body
 		return false
 	}
 	_, all := b.e.downstream.Buffered()
 	return !all
 }
 
-// stop ends the pump when the exchange is over. A response that was complete before the request lets the client finish for a
-// moment (HTTP/1.1), or tells it that the rest is not wanted (HTTP/2: RST_STREAM with NO_ERROR, RFC 9113, 8.1).
+// stopPump stops the pump when the exchange has ended. If the response
+// completed before the request, an HTTP/1.1 client gets a short time to finish
+// sending. An HTTP/2 client gets RST_STREAM with NO_ERROR (RFC 9113, 8.1).
 func (b *requestBody) stopPump() {
 	if !b.isPumping() {
 		return
 	}
 	e := b.e
-	if b.detached != nil { // its filter waits for the client, or for somebody else
+	// The filter that took the body may be blocked on the client or on a
+	// service.
+	if b.detached != nil {
 		b.closeDetached()
 		<-b.pumpDone
 		return
@@ -352,7 +401,8 @@ func (b *requestBody) stopPump() {
 		c.HangUp()
 	}
 	switch {
-	case !e.responseComplete && e.hasClientAborted(): // the pump, which has noticed, is about to say so
+	case !e.responseComplete && e.hasClientAborted():
+		// The pump has seen the disconnect and is about to send the same reset.
 		e.downstream.Reset(message.Cancel)
 	case !e.responseComplete:
 		e.downstream.Reset(message.InternalError)
@@ -366,10 +416,13 @@ func (b *requestBody) stopPump() {
 	<-b.pumpDone
 }
 
-// endDetour ends what filters do with a body that they have taken, so that nobody else uses the client's stream, or the record.
+// closeDetached closes the body sources of the filters that took the body, so
+// that their goroutines no longer use the downstream stream or the record.
 func (b *requestBody) closeDetached() { b.e.rec.BytesReceived += b.detached.close() }
 
-// late gives the client lateBody to end its side after the answer, and tells whether it did. That time is not the request's.
+// waitForClientEnd waits up to delayedCloseTimeout for the client to finish
+// sending after the response, and reports whether it did. The wait does not
+// count toward the request's duration.
 func (b *requestBody) waitForClientEnd() bool {
 	b.e.responseDuration = time.Since(b.e.rec.Start)
 	select {

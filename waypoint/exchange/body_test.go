@@ -14,7 +14,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
-// arrived is a client's stream of which all of the body has come.
+// A completeBodyStream is a downstream stream whose body has fully arrived.
 type completeBodyStream struct {
 	stubStream
 	body *strings.Reader
@@ -23,11 +23,12 @@ type completeBodyStream struct {
 func (s completeBodyStream) Read(p []byte) (int, error)       { return s.body.Read(p) }
 func (s completeBodyStream) Buffered() (n int, complete bool) { return s.body.Len(), true }
 
-// noting is an endpoint's stream that notes the bytes of the body, and the other calls in brackets.
+// A recordingStream is an upstream stream that records body bytes as they are,
+// and other calls in parentheses.
 type recordingStream struct {
 	stubStream
 	strings.Builder
-	writeErr error // is what Write returns
+	writeErr error // returned by Write
 }
 
 func (s *recordingStream) Write(p []byte) (int, error) {
@@ -41,7 +42,8 @@ func (s *recordingStream) Flush() error                        { s.WriteString("
 func (s *recordingStream) CloseWrite(*header.Fields) error     { s.WriteString("(end)"); return nil }
 func (s *recordingStream) Reset(message.ResetCode)             { s.WriteString("(reset)") }
 
-// withBody is a request whose body has come, and has not been read.
+// newExchangeWithBody returns an exchange whose request body has arrived but
+// has not been read.
 func newExchangeWithBody(body string) *exchange {
 	e := newExchange()
 	e.env, e.downstream = &Env{Budget: h2.NewBudget(1 << 20), Logger: discardLogger},
@@ -49,7 +51,8 @@ func newExchangeWithBody(body string) *exchange {
 	return e
 }
 
-// sent returns what an endpoint gets of the body, and whether that took a goroutine.
+// sendBody sends the request body of e to a recording stream. It returns the
+// recording and reports whether the pump was started.
 func sendBody(t *testing.T, e *exchange) (got string, pumped bool) {
 	t.Helper()
 	up := &recordingStream{}
@@ -62,7 +65,9 @@ func sendBody(t *testing.T, e *exchange) (got string, pumped bool) {
 	return compressRuns(up.String()), e.body.pumpStarted
 }
 
-// A body that is there, and can be kept for another attempt, goes with the head. A longer one follows it, once, and is not held afterwards.
+// TestCompleteBodyUsesPumpOnlyIfLarge verifies that a complete body within
+// replayLimit is sent together with the headers and can be replayed. A larger
+// body is sent once by the pump, and its memory is then released.
 func TestCompleteBodyUsesPumpOnlyIfLarge(t *testing.T) {
 	for _, readAhead := range []bool{false, true} {
 		for size, want := range map[int]string{
@@ -88,7 +93,8 @@ func TestCompleteBodyUsesPumpOnlyIfLarge(t *testing.T) {
 	}
 }
 
-// What a filter has read of a long body goes first, however little it is.
+// TestReadAheadBytesAreSentFirst verifies that the bytes that a filter has read
+// from a large body are sent first, even if there is only one.
 func TestReadAheadBytesAreSentFirst(t *testing.T) {
 	e := newExchangeWithBody("a" + strings.Repeat("x", replayLimit+1))
 	if _, all, err := e.ReadBody(1); all || err != nil {
@@ -99,7 +105,8 @@ func TestReadAheadBytesAreSentFirst(t *testing.T) {
 	}
 }
 
-// A body that could not be written has no end.
+// TestBodyWriteErrorOmitsEnd verifies that the end of the body is not sent
+// after a failed write.
 func TestBodyWriteErrorOmitsEnd(t *testing.T) {
 	up := &recordingStream{writeErr: io.ErrClosedPipe}
 	if err := newExchangeWithBody("hello").body.send(up); !errors.Is(err, io.ErrClosedPipe) || up.String() != "" {
@@ -107,7 +114,8 @@ func TestBodyWriteErrorOmitsEnd(t *testing.T) {
 	}
 }
 
-// A body that a filter fails on is not sent, and the endpoint is told.
+// TestBodyFilterErrorResetsUpstream verifies that a body is not sent if a
+// filter fails on it, and that the upstream stream is reset.
 func TestBodyFilterErrorResetsUpstream(t *testing.T) {
 	e := newExchangeWithBody("bad")
 	e.AddBodyFilter(requestBodyFailer{})
@@ -120,7 +128,7 @@ func TestRequestBodyCanReplay(t *testing.T) {
 	finished, running := make(chan struct{}), make(chan struct{})
 	close(finished)
 	for name, c := range map[string]struct {
-		pump                    chan struct{} // nil: there was none
+		pump                    chan struct{} // nil if the pump never started
 		none, complete, tooLong bool
 		want                    bool
 	}{
@@ -140,8 +148,9 @@ func TestRequestBodyCanReplay(t *testing.T) {
 	}
 }
 
-// With a retry policy, a body is kept up to the buffer limit, as far as the
-// budget allows, and is released when the response begins.
+// TestRetryBufferFollowsTheBufferLimit verifies that with a retry policy, a
+// body is buffered up to the buffer limit if the budget allows it, and is
+// released when the response begins.
 func TestRetryBufferFollowsTheBufferLimit(t *testing.T) {
 	for _, c := range []struct {
 		size, bufferLimit int

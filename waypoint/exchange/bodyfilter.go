@@ -10,34 +10,40 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// passage is the way of one message's body through the filters that asked for it. A piece passes all of them before the next one is read.
+// A bodyFilterChain passes the body of one message through the body filters
+// that were added for it. Each chunk passes all filters before the next chunk
+// is read.
 type bodyFilterChain struct {
 	filters []filter.BodyFilter
-	// none are the trailers of a message that has none: a filter may add some.
+	// none is the empty trailer set for a message without trailers, so that a
+	// filter can add some.
 	none header.Fields
 
-	// kept is what has been read of the body and may still be needed: for a filter that wants to see it before anything is sent, or for
-	// another attempt. It has passed the first few of list.
+	// buffered holds body bytes that have been read and may still be needed,
+	// either for a filter that called ReadBody or for a retry. They have passed
+	// the first filtersApplied filters.
 	buffered       []byte
 	filtersApplied int
-	complete       bool           // all of the body has been read
-	filterFailed   bool           // a filter has ended it
-	trailer        *header.Fields // after the filters; nil: there are none
-	reservedBytes  int64          // of Env.Budget
+	complete       bool           // the whole body has been read
+	filterFailed   bool           // a body filter returned an error
+	trailer        *header.Fields // after filtering; nil if there are none
+	reservedBytes  int64          // reserved from Env.Budget
 
-	sizeDelta int64         // by how much filters have made the body longer
-	readErr   error         // of reading ahead in an answer
-	detached  *detachedBody // by filters that have taken the body; nil: none has
+	sizeDelta int64         // net bytes that filters have added
+	readErr   error         // error from reading ahead in a response
+	detached  *detachedBody // nil unless a filter took the body
 }
 
-// source is what a body is read from: the peer's stream, or what a filter gives in its place.
+// A bodyReader is the source of a body: the peer's stream, or the replacement
+// that a filter supplies.
 type bodyReader interface {
 	Read(p []byte) (int, error)
 	Buffered() (n int, complete bool)
 	Trailer() *header.Fields
 }
 
-// pass gives a piece to those of list from the given one on, and returns what is left of it. trailers is nil until the last piece.
+// runFilters passes chunk through the body filters, starting at index from, and
+// returns their output. trailers is nil except for the last chunk.
 func (p *bodyFilterChain) runFilters(from int, chunk []byte, trailers *header.Fields) (_ []byte, err error) {
 	received := len(chunk)
 	for _, b := range p.filters[from:] {
@@ -50,7 +56,9 @@ func (p *bodyFilterChain) runFilters(from int, chunk []byte, trailers *header.Fi
 	return chunk, nil
 }
 
-// through gives what a Read of from has given to all filters, and returns what is left of it. eof: the body ends with it.
+// filterChunk passes a chunk that was read from the given source through all
+// body filters, and returns their output. If eof is true, it also passes the
+// trailers and marks the body complete.
 func (p *bodyFilterChain) filterChunk(chunk []byte, eof bool, from bodyReader) (_ []byte, err error) {
 	var trailers *header.Fields
 	if eof {
@@ -65,10 +73,11 @@ func (p *bodyFilterChain) filterChunk(chunk []byte, eof bool, from bodyReader) (
 	return chunk, err
 }
 
-// copySize is the most that a filter gets at a time.
+// maxFilterChunk is the size of the largest chunk that a body filter receives.
 const maxFilterChunk = message.LargeChunkSize
 
-// longest is how much of the body is taken at a time.
+// maxChunkSize returns how many bytes of the body may be read at once. There is
+// a limit only if the body has filters.
 func (p *bodyFilterChain) maxChunkSize() int64 {
 	if len(p.filters) > 0 {
 		return maxFilterChunk
@@ -76,7 +85,9 @@ func (p *bodyFilterChain) maxChunkSize() int64 {
 	return math.MaxInt64
 }
 
-// last is what pass gets with the last piece: the trailers that came, or room for some.
+// finalTrailers returns the trailers to pass to the filters with the last
+// chunk. They are the received trailers, or an empty set to which filters can
+// add.
 func (p *bodyFilterChain) finalTrailers(received *header.Fields) *header.Fields {
 	if received == nil && len(p.filters) > 0 {
 		p.none.Reset()
@@ -85,7 +96,8 @@ func (p *bodyFilterChain) finalTrailers(received *header.Fields) *header.Fields 
 	return received
 }
 
-// end notes the trailers that are left when all of the body has passed.
+// markComplete records that the whole body has passed the filters, and stores
+// the resulting trailers.
 func (p *bodyFilterChain) markComplete(trailers *header.Fields) {
 	p.complete, p.trailer = true, trailers
 	if trailers != nil && trailers.Len() == 0 && len(p.filters) > 0 {
@@ -93,7 +105,8 @@ func (p *bodyFilterChain) markComplete(trailers *header.Fields) {
 	}
 }
 
-// catchUp makes what is kept pass the filters that have joined since it was read.
+// filterBuffered passes the buffered bytes through the filters that were added
+// after those bytes were read.
 func (p *bodyFilterChain) filterBuffered() error {
 	from := p.filtersApplied
 	if p.filtersApplied = len(p.filters); from == p.filtersApplied || len(p.buffered) == 0 && !p.complete {
@@ -103,7 +116,7 @@ func (p *bodyFilterChain) filterBuffered() error {
 	if p.complete {
 		trailers = p.finalTrailers(p.trailer)
 	}
-	var out []byte // nil: nothing has changed so far
+	var out []byte // nil until a filter changes a chunk
 	for done, all := 0, false; !all; {
 		chunk, now := p.buffered[done:min(len(p.buffered), done+maxFilterChunk)], (*header.Fields)(nil)
 		if all = done+len(chunk) == len(p.buffered); all {
@@ -130,13 +143,17 @@ func (p *bodyFilterChain) filterBuffered() error {
 	return nil
 }
 
-// firstAhead is how much room a body gets at first that a filter wants to see.
+// initialBufferSize is the initial capacity of the buffer for a body that a
+// filter reads with ReadBody.
 const initialBufferSize = 4 << 10
 
-// errNoRoom: all exchanges together hold as much of bodies as there may be.
+// errNoMemory means that the memory budget that all exchanges share for bodies
+// is exhausted.
 var errNoMemory = filter.ErrNoMemory
 
-// readAhead reads from a stream until so many bytes are kept, or all. came is told what each Read has given, before filters change it.
+// readAhead reads the body until limit bytes are buffered or the body is
+// complete. It calls received with the result of each Read, before the filters
+// change it.
 func (p *bodyFilterChain) readAhead(
 	from bodyReader, limit int, budget *h2.Budget, received func(n int, err error),
 ) error {
@@ -149,7 +166,7 @@ func (p *bodyFilterChain) readAhead(
 		if full && (available > 0 || !all) {
 			break
 		}
-		maxRead := max(limit-len(p.buffered), 1) // of a full one only the end is left
+		maxRead := max(limit-len(p.buffered), 1) // with a full buffer, only EOF remains
 		chunk, err := message.ReadChunk(func(b []byte) (int, error) {
 			return from.Read(b[:min(len(b), maxRead)])
 		}, available)
@@ -163,7 +180,9 @@ func (p *bodyFilterChain) readAhead(
 	return nil
 }
 
-// keep adds what a Read has given to what is kept, and notes the body's end.
+// bufferChunk passes the result of a Read through the filters and appends their
+// output to the buffer. It returns errNoMemory if the budget does not allow the
+// buffer to grow.
 func (p *bodyFilterChain) bufferChunk(chunk []byte, err error, from bodyReader, budget *h2.Budget) error {
 	if err != nil && err != io.EOF {
 		return err
@@ -172,11 +191,12 @@ func (p *bodyFilterChain) bufferChunk(chunk []byte, err error, from bodyReader, 
 		return err
 	}
 	if need := len(p.buffered) + len(chunk); need > cap(p.buffered) {
-		// Counted twice, since who asks for the body makes a message of it.
+		// Reserve twice the size, because a filter that reads the body usually
+		// copies it into a message.
 		size := max(2*cap(p.buffered), initialBufferSize, need)
 		more := 2*int64(size) - p.reservedBytes
 		if !budget.Hold(more) {
-			p.complete, p.trailer = false, nil // what is kept is not all of it
+			p.complete, p.trailer = false, nil // the buffer lacks this chunk
 			return errNoMemory
 		}
 		p.reservedBytes += more
@@ -186,12 +206,14 @@ func (p *bodyFilterChain) bufferChunk(chunk []byte, err error, from bodyReader, 
 	return nil
 }
 
-// seen is what a filter gets to see of what is kept.
+// peek returns at most limit bytes of the buffer, and reports whether they are
+// the whole body.
 func (p *bodyFilterChain) peek(limit int) (body []byte, complete bool) {
 	return p.buffered[:min(len(p.buffered), limit)], p.complete && len(p.buffered) <= limit
 }
 
-// release empties p, and keeps some of its memory for the next message.
+// release clears p and releases its reservation. It keeps a small buffer for
+// the next message.
 func (p *bodyFilterChain) release(budget *h2.Budget) {
 	p.releaseBudget(budget)
 	clear(p.filters)
@@ -201,7 +223,7 @@ func (p *bodyFilterChain) release(budget *h2.Budget) {
 	p.filters, p.buffered, p.filtersApplied, p.complete, p.trailer, p.sizeDelta, p.filterFailed, p.readErr, p.detached = p.filters[:0], p.buffered[:0], 0, false, nil, 0, false, nil, nil
 }
 
-// unhold gives back what keep took from the budget.
+// releaseBudget returns the memory that p has reserved to budget.
 func (p *bodyFilterChain) releaseBudget(budget *h2.Budget) {
 	if p.reservedBytes > 0 {
 		budget.Release(p.reservedBytes)

@@ -12,7 +12,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
-// A filter sees as much of a body as it asks for, and no more is read for it.
+// TestReadBodyStopsAtLimit verifies that ReadBody returns at most limit bytes,
+// and reads no more than that from the client.
 func TestReadBodyStopsAtLimit(t *testing.T) {
 	for limit, want := range map[int]string{0: "", 1: "h", 4: "hell", 5: "hello", 6: "hello"} {
 		e := newExchangeWithBody("hello")
@@ -30,7 +31,8 @@ func TestReadBodyStopsAtLimit(t *testing.T) {
 	}
 }
 
-// Room for a body doubles, is counted twice, and is given back.
+// TestReadAheadBufferAccounting verifies that the buffer doubles in size, that
+// twice its size is reserved, and that the reservation is released.
 func TestReadAheadBufferAccounting(t *testing.T) {
 	var p bodyFilterChain
 	budget := h2.NewBudget(1 << 20)
@@ -49,7 +51,8 @@ func TestReadAheadBufferAccounting(t *testing.T) {
 	}
 }
 
-// A filter that joins later gets what was read ahead once, in pieces. It may change any one of them.
+// TestLaterFilterSeesBufferedBodyOnce verifies that a body filter that is added
+// later receives the buffered body once, in chunks, and can change any of them.
 func TestLaterFilterSeesBufferedBodyOnce(t *testing.T) {
 	same := strings.Repeat("-", maxFilterChunk)
 	for _, body := range []string{"a" + same, same + "a", same + "a" + same} {
@@ -66,7 +69,8 @@ func TestLaterFilterSeesBufferedBodyOnce(t *testing.T) {
 	}
 }
 
-// capital makes a piece upper-case, and leaves it where it is if that changes nothing.
+// copyOnChangeUpper is a body filter that converts a chunk to upper case. It
+// returns the original slice if nothing changes.
 type copyOnChangeUpper struct{}
 
 func (copyOnChangeUpper) Data(p []byte, _ *header.Fields) ([]byte, error) {
@@ -76,7 +80,9 @@ func (copyOnChangeUpper) Data(p []byte, _ *header.Fields) ([]byte, error) {
 	return p, nil
 }
 
-// A filter that takes a body gets what was read ahead, then the rest, through the filters before it, in pieces as small as it likes.
+// TestTakenBodyByteByByte verifies that a filter that takes a body receives the
+// buffered part and then the rest, after the earlier body filters, even if it
+// reads one byte at a time.
 func TestTakenBodyByteByByte(t *testing.T) {
 	e := newExchangeWithBody("hello")
 	e.AddBodyFilter(bodySuffixFilter{})
@@ -102,7 +108,8 @@ func TestTakenBodyByteByByte(t *testing.T) {
 	}
 }
 
-// The peer is told once when a filter gives up a body, unless all of it has come, or it has failed.
+// TestTakenBodyCloseAbortsPeerOnce verifies that closing a taken body aborts
+// the peer's stream once, unless the body is complete or has failed.
 func TestTakenBodyCloseAbortsPeerOnce(t *testing.T) {
 	for name, c := range map[string]struct {
 		passage bodyFilterChain

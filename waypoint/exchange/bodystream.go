@@ -13,36 +13,44 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// detour is the way of a body that filters have taken out of its message ([filter.Life.TakeBody]): each reads what the one before it gives.
+// A detachedBody tracks a body that filters have detached from its message with
+// [filter.Callbacks.TakeBody]. If several filters take the body, each reads the
+// output of the previous one.
 type detachedBody struct {
-	readers     []*takenBody
-	replacement filter.BodySource // what is sent in the message; nil: nobody has said that yet
+	readers []*takenBody
+	// replacement is the body to send instead. It is nil until a filter calls
+	// SetBodySource.
+	replacement filter.BodySource
 }
 
-// taken is a body as a filter gets it, which has taken it: after the filters that were named before. The filter's goroutine reads it, and after Close
-// nobody touches the exchange any more.
+// A takenBody is the [filter.BodySource] that TakeBody returns. It yields the
+// body after the body filters that were added earlier. The filter reads it on
+// any goroutine. Once Close has returned, it no longer accesses the exchange.
 type takenBody struct {
-	src       filter.BodySource // nil: all of it is in passage
-	onRead    func()            // is told of bytes that have come
+	src       filter.BodySource // nil if the whole body is buffered
+	onRead    func()            // called after each read from src
 	budget    *h2.Budget
 	closed    atomic.Bool
-	srcFailed atomic.Bool // from has failed by itself
+	srcFailed atomic.Bool // src failed before Close was called
 
-	mu sync.Mutex // held during a Read
+	mu sync.Mutex // held during Read
 	bodyFilterChain
-	bytesRead uint64 // bytes of the peer
+	bytesRead uint64 // bytes read from src
 }
 
-// errOver: the message has ended, and its body with it.
+// errMessageEnded is returned when a filter reads a body after its message has
+// ended.
 var errMessageEnded = errors.New("message has already ended")
 
-// take moves what there is of the body, and the filters that it has to pass, to whoever has taken it. from is the peer.
+// takeBody moves the buffered part of the body and its body filters from p to a
+// new takenBody. from is the peer's stream, which supplies the rest of the
+// body.
 func (p *bodyFilterChain) takeBody(from filter.BodySource, onRead func(), budget *h2.Budget) *takenBody {
 	t := &takenBody{src: from, onRead: onRead, budget: budget}
 	p.readErr = p.filterBuffered()
 	t.bodyFilterChain = *p
 	t.detached = nil
-	if p.trailer != nil { // perhaps the passage's own
+	if p.trailer != nil { // the trailers may point into p
 		t.trailer = new(p.trailer.Clone())
 	}
 	*p = bodyFilterChain{detached: p.detached}
@@ -55,12 +63,13 @@ func (p *bodyFilterChain) takeBody(from filter.BodySource, onRead func(), budget
 	return t
 }
 
-// Read implements [filter.Source].
+// Read implements [filter.BodySource].
 func (t *takenBody) Read(p []byte) (_ int, readErr error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	defer func() {
-		// Earlier filters run here, on a goroutine of the filter that took the body.
+		// Earlier filters run here, on a goroutine of the filter that took the
+		// body.
 		if v := recover(); v != nil {
 			t.readErr = fmt.Errorf("filter panicked while processing the body: %v", v)
 			readErr = t.readErr
@@ -81,7 +90,7 @@ func (t *takenBody) Read(p []byte) (_ int, readErr error) {
 			return 0, io.EOF
 		}
 		n, err := t.src.Read(p)
-		t.bytesRead += uint64(n) //nolint:gosec // never negative
+		t.bytesRead += uint64(n) // n is never negative
 		t.onRead()
 		if err != nil && err != io.EOF {
 			t.readErr = err
@@ -90,7 +99,7 @@ func (t *takenBody) Read(p []byte) (_ int, readErr error) {
 		}
 		var out []byte
 		out, t.readErr = t.filterChunk(p[:n], err == io.EOF, t.src)
-		if n = copy(p, out); n < len(out) { // then it is the filter's memory
+		if n = copy(p, out); n < len(out) { // the rest is in a filter's buffer
 			t.buffered = append([]byte(nil), out[n:]...)
 		}
 		if n > 0 {
@@ -99,7 +108,7 @@ func (t *takenBody) Read(p []byte) (_ int, readErr error) {
 	}
 }
 
-// Buffered implements [filter.Source].
+// Buffered implements [filter.BodySource].
 func (t *takenBody) Buffered() (n int, complete bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -109,14 +118,15 @@ func (t *takenBody) Buffered() (n int, complete bool) {
 	return t.src.Buffered()
 }
 
-// Trailer implements [filter.Source].
+// Trailer implements [filter.BodySource].
 func (t *takenBody) Trailer() *header.Fields {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.trailer
 }
 
-// Close implements [filter.Source]. It returns when nobody reads any more. What has not come of the body is given up.
+// Close implements [filter.BodySource]. It waits for a concurrent Read to
+// return, and abandons the part of the body that has not arrived.
 func (t *takenBody) Close() {
 	if t.closed.Swap(true) {
 		return
@@ -131,7 +141,9 @@ func (t *takenBody) Close() {
 	t.releaseBudget(t.budget)
 }
 
-// end ends the detour, before anything that its filters' goroutines use is another message's. It returns how many bytes the peer has sent.
+// close closes all body sources of d, and returns the number of bytes that were
+// read from the peer. It must be called before any state that the filters'
+// goroutines use is reused for another message. d may be nil.
 func (d *detachedBody) close() (read uint64) {
 	if d == nil {
 		return 0
@@ -149,25 +161,27 @@ func (d *detachedBody) close() (read uint64) {
 	return read
 }
 
-// came tells whether all of the peer's body has come.
+// isFullyRead reports whether the peer's whole body has been read.
 func (d *detachedBody) isFullyRead() bool {
 	if len(d.readers) == 0 {
 		return true
 	}
 	t := d.readers[0]
-	if !t.mu.TryLock() { // it is being waited for
+	if !t.mu.TryLock() { // a Read is waiting for more
 		return false
 	}
 	defer t.mu.Unlock()
 	return t.complete
 }
 
-// comes tells whether a body comes from a filter.
+// hasReplacement reports whether a filter supplies the body through
+// SetBodySource.
 func (p *bodyFilterChain) hasReplacement() bool {
 	return p.detached != nil && p.detached.replacement != nil
 }
 
-// from is where the body comes from: the peer, unless a filter gives it.
+// sourceOr returns the replacement body that a filter has supplied, or peer if
+// there is none.
 func (p *bodyFilterChain) sourceOr(peer message.Stream) bodyReader {
 	if p.hasReplacement() {
 		return p.detached.replacement
@@ -175,7 +189,8 @@ func (p *bodyFilterChain) sourceOr(peer message.Stream) bodyReader {
 	return peer
 }
 
-// endedHere tells whether a body has ended early because of a filter, or for want of memory, and not because of the peer. p may be nil.
+// failedLocally reports whether the body ended early with err because of a
+// filter or a lack of memory, and not because of the peer. p may be nil.
 func (p *bodyFilterChain) failedLocally(err error) bool {
 	if p == nil {
 		return false
@@ -185,16 +200,16 @@ func (p *bodyFilterChain) failedLocally(err error) bool {
 		d != nil && len(d.readers) > 0 && !d.readers[0].srcFailed.Load()
 }
 
-// peer is a peer's stream as the source of a body.
+// A streamSource adapts a [message.Stream] to [filter.BodySource].
 type streamSource struct {
 	message.Stream
 	abort func()
 }
 
-// Close implements [filter.Source].
+// Close implements [filter.BodySource].
 func (p streamSource) Close() { p.abort() }
 
-// TakeBody is [filter.Life.TakeBody].
+// TakeBody implements [filter.Callbacks.TakeBody].
 func (e *exchange) TakeBody() filter.BodySource {
 	switch {
 	case !e.HasBody():
@@ -214,10 +229,10 @@ func (e *exchange) TakeBody() filter.BodySource {
 	return p.takeBody(streamSource{up, func() { up.Reset(message.Cancel) }}, e.storeActivityTime, e.env.Budget)
 }
 
-// GiveBody is [filter.Life.GiveBody].
+// SetBodySource implements [filter.Callbacks.SetBodySource].
 func (e *exchange) SetBodySource(s filter.BodySource) { e.currentBody().detached.replacement = s }
 
-// SetBody is [filter.Life.SetBody].
+// SetBody implements [filter.Callbacks.SetBody].
 func (e *exchange) SetBody(b []byte) {
 	if e.x.Response == nil {
 		if e.noBody {
@@ -236,7 +251,7 @@ func (e *exchange) SetBody(b []byte) {
 	p.readErr = p.replaceBody(b)
 }
 
-// replace puts b in the place of the body, for the filters that are named later, and for the peer.
+// replaceBody makes b the body that later filters and the peer receive.
 func (p *bodyFilterChain) replaceBody(b []byte) error {
 	if !p.complete {
 		p.filters = append(p.filters, &replacingFilter{body: b})
@@ -247,10 +262,11 @@ func (p *bodyFilterChain) replaceBody(b []byte) error {
 	return err
 }
 
-// substitute is a body that takes the place of what passes.
+// A replacingFilter is a body filter that discards its input and emits a fixed
+// body instead.
 type replacingFilter struct{ body []byte }
 
-// Data implements [filter.Body].
+// Data implements [filter.BodyFilter].
 func (s *replacingFilter) Data([]byte, *header.Fields) (out []byte, _ error) {
 	out, s.body = s.body, nil
 	return out, nil

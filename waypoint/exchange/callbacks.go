@@ -9,7 +9,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// The methods here are what filters ask of a request: filter.Life, where they are explained.
+// The exported methods in this file implement [filter.Callbacks], and are
+// documented there.
 var _ filter.Callbacks = (*exchange)(nil)
 
 func (e *exchange) PerRoute(name string) any {
@@ -37,7 +38,8 @@ func (e *exchange) HasBody() bool {
 	return !e.noBody
 }
 
-// current is the way of the body whose message's head the filters see.
+// currentBody returns the body filter chain of the message that the filters are
+// processing, which is the response if there is one and the request otherwise.
 func (e *exchange) currentBody() *bodyFilterChain {
 	if e.x.Response != nil {
 		return e.responseBody()
@@ -62,7 +64,8 @@ func (e *exchange) ReadBody(limit int) (body []byte, complete bool, err error) {
 	return e.readRequestBody(limit)
 }
 
-// readRequest is ReadBody before the request is routed. A timeout of the stream that passes meanwhile ends the reading.
+// readRequestBody implements ReadBody for the request. A stream timeout or a
+// client reset interrupts the read.
 func (e *exchange) readRequestBody(limit int) (body []byte, complete bool, err error) {
 	if available, all := e.body.source().Buffered(); available == 0 && !all && !e.body.complete &&
 		!e.body.hasReplacement() {
@@ -81,7 +84,7 @@ func (e *exchange) readRequestBody(limit int) (body []byte, complete bool, err e
 		e.markActive()
 	})
 	if err != nil {
-		e.body.outOfMemory = err == errNoMemory //nolint:errorlint // it is ours
+		e.body.outOfMemory = err == errNoMemory //nolint:errorlint // this error is never wrapped
 		e.body.recordReadError(err)
 		return nil, false, err
 	}
@@ -92,22 +95,25 @@ func (e *exchange) readRequestBody(limit int) (body []byte, complete bool, err e
 	return body, complete, nil
 }
 
-// errNoAnswer: the client has gone, or its time is over.
+// errRequestAborted means that the client has disconnected or the request has
+// timed out.
 var errRequestAborted = errors.New("client is no longer waiting for the response")
 
-// answerBody returns the passage of the answer's body, which few answers need.
+// responseBody returns the body filter chain of the response. It is allocated
+// on first use, because few responses need it.
 func (e *exchange) responseBody() *bodyFilterChain {
 	if e.answer == nil {
 		e.answer = &bodyFilterChain{}
 	}
-	if e.cold != nil && e.cold.localReplyBody != "" { // it is all there
+	if e.cold != nil && e.cold.localReplyBody != "" { // a local reply's body is complete
 		e.answer.buffered, e.answer.complete = append(e.answer.buffered, e.cold.localReplyBody...), true
 		e.cold.localReplyBody = ""
 	}
 	return e.answer
 }
 
-// readAnswer is ReadBody while the answer's head is with the filters.
+// readResponseBody implements ReadBody while the filters are processing the
+// response headers.
 func (e *exchange) readResponseBody(limit int) (body []byte, complete bool, err error) {
 	p := e.responseBody()
 	if p.readErr == nil {

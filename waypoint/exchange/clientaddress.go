@@ -30,7 +30,8 @@ func (e *exchange) detectClient() (client netip.Addr, rejectStatus int) {
 	return netip.Addr{}, 0
 }
 
-// detect returns the client's address according to d, or false if there is none.
+// runDetector returns the client's address according to d, or false if d finds
+// none.
 func runDetector(d *compiled.AddressDetector, fields *header.Fields, peer netip.Addr) (netip.Addr, bool) {
 	switch {
 	case d.Header != "":
@@ -56,13 +57,13 @@ func runDetector(d *compiled.AddressDetector, fields *header.Fields, peer netip.
 	}
 }
 
-// parseClient parses an IP address without a port, brackets or a zone.
+// parseClientIP parses an IP address without a port, brackets or a zone.
 func parseClientIP(s string) (netip.Addr, bool) {
 	a, err := netip.ParseAddr(strings.Trim(s, " \t"))
 	return a, err == nil && a.Zone() == ""
 }
 
-// appendPeer adds the address of the connection's peer to X-Forwarded-For.
+// appendPeerToXFF adds the address of the connection's peer to X-Forwarded-For.
 func (e *exchange) appendPeerToXFF() {
 	peer := e.x.Conn.Remote.Addr().Unmap()
 	if !peer.IsValid() {

@@ -10,13 +10,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
-// What Envoy 1.40 says of a client at 7.7.7.7 under the same configuration.
+// TestResolveClientAddress verifies that the client address of a peer at
+// 7.7.7.7 matches the result of Envoy 1.40 with the same configuration.
 func TestResolveClientAddress(t *testing.T) {
 	const peer = "7.7.7.7:1234"
 	for _, c := range []struct {
 		useRemote bool
 		hops      uint32
-		forwarded string // lines, divided by "|"
+		forwarded string // header lines, separated by "|"
 		client    string
 	}{
 		{false, 0, "1.1.1.1", "1.1.1.1:0"},
@@ -69,7 +70,9 @@ func TestResolveClientAddress(t *testing.T) {
 	}
 }
 
-// Where gateways are named, others are not believed; what they say is kept for policies that deny.
+// TestXFFTrustedOnlyFromGateways verifies that if trusted gateways are
+// configured, the x-forwarded-for of any other peer is kept only for DENY
+// policies.
 func TestXFFTrustedOnlyFromGateways(t *testing.T) {
 	const gateway = "spiffe://cluster.local/ns/ingress/sa/gateway"
 	for principal, client := range map[string]string{
@@ -89,7 +92,8 @@ func TestXFFTrustedOnlyFromGateways(t *testing.T) {
 	}
 }
 
-// A tunnel is its peer's, whatever a header says: ipBlocks of what is inside go by this address.
+// TestConnectIgnoresXFF verifies that the client of a CONNECT request is always
+// its peer, because ipBlocks match tunneled traffic against that address.
 func TestConnectIgnoresXFF(t *testing.T) {
 	e := newExchangeWithXFF(&compiled.HTTPManager{}, "7.7.7.7:1234", "1.1.1.1")
 	e.req.Method = "CONNECT"

@@ -16,21 +16,25 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
-// trouble is why a request fails, as far as whoever ends it knows. diagnose makes the rest of it.
+// failureInfo holds the facts about a failure that are known when the request
+// ends. exchange.diagnose derives the remaining details from them.
 type failureInfo struct {
-	cause          failures.Cause
-	status         int // of our own answer, before it became one for gRPC; 0: there is none
+	cause failures.Cause
+	// status is the HTTP status of the local reply before any conversion to
+	// gRPC, or 0 if there is none.
+	status         int
 	reason         string
-	err            error         // of the endpoint
-	host           *cluster.Host // that could not be connected to, or gave no answer
-	expiredTimeout *endReason    // that has passed
-	poolLimit      string        // of a connection pool, that was reached
+	err            error         // the upstream error
+	host           *cluster.Host // the host that failed to connect or respond
+	expiredTimeout *endReason
+	poolLimit      string // the connection pool limit that was hit
 
 	reusedConnection bool // see [diagnosis.Case]
 	redirectLoop     bool
 }
 
-// noteTrouble notes what an answer of our own says of the request, if it is an error: a rule may answer with any status itself.
+// recordReplyFailure records the local reply r as a failure if it has an HTTP
+// or gRPC error status. A route may be configured to reply with any status.
 func (e *exchange) recordReplyFailure(r *filter.Reply) {
 	code, _ := r.GRPCStatus.Code()
 	if r.Status >= http.StatusBadRequest || code > 0 {
@@ -39,7 +43,8 @@ func (e *exchange) recordReplyFailure(r *filter.Reply) {
 	}
 }
 
-// diagnose finds out why the request failed, for its record and the log of failures. What policy denied is no failure.
+// diagnose determines why the request failed, and adds the result to its record
+// and to the failure log. A denial by policy is not a failure.
 func (e *exchange) diagnose() {
 	t, r := &e.ensureCold().failureInfo, &e.rec
 	if t.cause != failures.AuthorizationService && r.Authz.Verdict != nil && !r.Authz.Allowed {
@@ -47,14 +52,16 @@ func (e *exchange) diagnose() {
 	}
 	if t.status == 0 && t.cause == failures.Unknown {
 		switch {
-		case !e.responseComplete && e.headersSent: // the client has seen an answer begin, and wanted no more of it
+		case !e.responseComplete && e.headersSent:
+			// The client canceled a response that had already started.
 			return
 		case !e.responseComplete:
 			t.cause = failures.NoAnswer
 		default:
 			if code, ok := r.GRPCStatus.Code(); ok && r.ResponseCode < http.StatusInternalServerError &&
 				!telemetry.ServerError(code) {
-				return // the application has said no, which is its business
+				// The application rejected the request, which is not a failure.
+				return
 			}
 			t.cause = failures.EndpointError
 		}
@@ -72,8 +79,8 @@ func (e *exchange) diagnose() {
 	e.env.FailureLog.Diagnose(&c)
 }
 
-// isAwaitingUpload reports whether the request ended while the proxy was waiting
-// for more of its body, and not for the endpoint to accept the data.
+// isAwaitingUpload reports whether the request ended while the proxy was
+// waiting for more of its body, and not for the endpoint to accept the data.
 func (e *exchange) isAwaitingUpload() bool {
 	if e.noBody || e.requestDuration() > 0 || e.req.Upgrade != "" ||
 		e.req.Fields.Has(header.Expect) && e.rec.BytesReceived == 0 {
@@ -84,8 +91,8 @@ func (e *exchange) isAwaitingUpload() bool {
 	return !e.body.writeFailed && (e.body.pumpStarted || e.rec.UpstreamHost == "" && e.rec.BytesReceived > 0)
 }
 
-// checkRedirectLoop records a failure if the redirect with the given status leads
-// to an endless series of redirects.
+// checkRedirectLoop records a failure if the redirect with the given status
+// leads to an endless series of redirects.
 func (e *exchange) checkRedirectLoop(status int) {
 	if e.http.Routes.RedirectsForever(&route.Request{Head: &e.req, Metadata: e.x.Metadata.Get,
 		HasClientCert: e.x.Conn.TLS}) {
@@ -94,7 +101,8 @@ func (e *exchange) checkRedirectLoop(status int) {
 	}
 }
 
-// exceeded is how long the timeout was that has passed, and which setting that or another limit is.
+// exceededLimit returns the duration of the timeout that expired and the name
+// of its setting. For a connection pool limit, it returns only the name.
 func (e *exchange) exceededLimit() (limit time.Duration, setting string) {
 	var forward route.Forward
 	if e.route != nil && e.route.Forward != nil {
@@ -125,7 +133,7 @@ func (e *exchange) exceededLimit() (limit time.Duration, setting string) {
 		limit = e.cluster.Config().MaxStreamDuration
 	case configChanged:
 		limit = cmp.Or(e.env.DrainTime, recheck.DefaultDrainTime)
-	case filterTimeout: // only the filter knows how long
+	case filterTimeout: // only the filter knows the duration
 	case requestTimeout:
 		limit = e.http.RequestTimeout
 	default:

@@ -8,7 +8,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// An answer of our own is a failure by its status, or by that for gRPC, whoever gives it.
+// TestLocalReplyFailureDependsOnStatus verifies that a local reply counts as a
+// failure if its HTTP or gRPC status is an error, regardless of its cause.
 func TestLocalReplyFailureDependsOnStatus(t *testing.T) {
 	for _, c := range []struct {
 		reply  filter.Reply

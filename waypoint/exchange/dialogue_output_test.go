@@ -15,7 +15,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/eventlog"
 )
 
-// Log writes a record as dialogues have it.
+// Log implements [filter.AccessLog]. It adds the record to the dialogue's
+// output.
 func (d *dialogue) Log(r *telemetry.Record) {
 	d.mu.Lock()
 	d.usedExchanges = append(d.usedExchanges, (*exchange)(r.Metadata.(*logMetadata)))
@@ -33,7 +34,8 @@ func (d *dialogue) Log(r *telemetry.Record) {
 	}
 }
 
-// described writes the fields of a struct that are set, save some.
+// formatNonZeroFields formats the non-zero fields of the struct v, except those
+// named in skip.
 func formatNonZeroFields(v reflect.Value, skip ...string) (s string) {
 	for i := range v.NumField() {
 		name, f := v.Type().Field(i).Name, v.Field(i)
@@ -61,7 +63,8 @@ func formatNonZeroFields(v reflect.Value, skip ...string) (s string) {
 	return s
 }
 
-// counted writes the counters that are not at nothing; those that are named, if any are.
+// formatCounters formats the non-zero counters of stats. If names is not empty,
+// it includes only the named counters.
 func formatCounters(prefix string, stats any, names ...string) (s string) {
 	v := reflect.ValueOf(stats).Elem()
 	for i := range v.NumField() {
@@ -79,7 +82,8 @@ func formatCounters(prefix string, stats any, names ...string) (s string) {
 	return s
 }
 
-// countedOf writes the counters of a cluster that requests change.
+// formatClusterCounters formats the request counters of the named cluster and
+// its hosts.
 func (d *dialogue) formatClusterCounters(name, prefix string) string {
 	c := d.env.Clusters.Get(name)
 	s := formatCounters(prefix, &c.Stats, "RequestsActive", "RetriesActive", "RetriesTotal", "Timeouts", "Ejections")
@@ -89,7 +93,7 @@ func (d *dialogue) formatClusterCounters(name, prefix string) string {
 	return s
 }
 
-// watch has somebody look at all that may be told of requests beside logs.
+// enableWatchers enables the route metrics, the tap and the failure log.
 func (d *dialogue) enableWatchers() {
 	d.env.RouteMetrics, d.env.Tap, d.env.FailureLog = &metrics.Routes{}, &tap.Tap{},
 		diagnosis.NewLog(eventlog.New(discardLogger))
@@ -100,7 +104,8 @@ func (d *dialogue) enableWatchers() {
 	}
 }
 
-// watched writes how much they have been told.
+// formatWatcherCounts formats the number of requests that the route metrics,
+// the tap and the failure log have received.
 func (d *dialogue) formatWatcherCounts() string {
 	if d.watcher == nil {
 		return ""

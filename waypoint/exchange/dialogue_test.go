@@ -30,28 +30,36 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 )
 
-// TestDialogues plays testdata/dialogues/*.txt: what happens at which moment of a request, with client and endpoints in tunnels as in a mesh. A section begins
-// with its configuration, as in [TestScenarios]. Then each line is one step:
+// TestDialogues runs the scripts in testdata/dialogues/*.txt. They test the
+// order and timing of events during a request, with the client and the
+// endpoints in tunnels as in a mesh. A section starts with its configuration,
+// as in [TestScenarios]. Each following line is one step, in which WHO is
+// "client", "endpoint" or "copy":
 //
-//	client METHOD PATH [NAME:VALUE …] […]   a head; with "…" a body follows
-//	endpoint STATUS [NAME:VALUE …] […]      likewise, of the endpoint that has got the last request; "copy" is that of cluster "m"
-//	WHO sends TEXT                          a piece of the body; x*70000 is so many of one character
-//	WHO ends [NAME:VALUE …]                 its end, with trailers
-//	WHO writes TEXT                         bytes as they are; "|" ends a line
-//	WHO resets [REFUSED_STREAM]             gives the request up
-//	WHO closes, WHO breaks                  ends its side of the connection, or resets the connection
-//	tunnels open|refused|DURATION           what becomes of tunnels to the endpoint from now on, or after how long they open
-//	fails heads|bodies|flushes|ends         what cannot be written to a client on the HBONE port from now on
-//	wait DURATION                           time passes
-//	push [FILTER, …]                        a new chain with these filters; "push nothing" takes it away
-//	push tls                                the endpoint is to be spoken to by TLS
-//	recheck                                 in-flight requests are rechecked
-//	drain                                   the proxy is about to end
-//	park                                    connections that wait give their goroutines back
+//	client METHOD PATH [NAME:VALUE …] […]  send request headers; a final "…" announces a body
+//	endpoint STATUS [NAME:VALUE …] […]     send response headers for the last request;
+//	                                       "copy" is the endpoint of mirror cluster "m"
+//	WHO sends TEXT                         send a body chunk; x*70000 repeats a character
+//	WHO ends [NAME:VALUE …]                end the body, with trailers
+//	WHO writes TEXT                        send raw bytes; "|" is CRLF
+//	WHO resets [REFUSED_STREAM]            reset the request
+//	WHO closes, WHO breaks                 half-close or reset the connection
+//	tunnels open|refused|DURATION          accept, reject or delay new upstream tunnels
+//	fails heads|bodies|flushes|ends        fail such writes to a client on the HBONE port
+//	wait DURATION                          advance the clock
+//	push [FILTER, …]                       activate a chain with these filters;
+//	                                       "push nothing" removes the chain
+//	push tls                               require TLS to the endpoint
+//	recheck                                recheck in-flight requests
+//	drain                                  start shutting down the proxy
+//	park                                   park idle connections
 //
-// The indented lines are what comes of a step, and are written by -update: what each party gets, and what a log has. Endpoints have the number of their
-// connection. "shows record" adds all of the record, "shows watchers" who else is told;
-// "shows no-endpoint" leaves out what a reset may overtake. The last line has the counters.
+// The indented lines are the results of a step, and -update rewrites them. They
+// show the data that each peer received, and the log entries. Endpoints are
+// numbered by connection. "shows record" adds the whole record, and "shows
+// watchers" adds the route metrics, the tap and the failure log. "shows
+// no-endpoint" omits the endpoint's events, which a reset may overtake. The
+// last line lists the counters.
 func TestDialogues(t *testing.T) { runScriptFiles(t, "testdata/dialogues/*.txt", runDialogue) }
 
 func runDialogue(t *testing.T, section string) string {
@@ -86,7 +94,8 @@ func runDialogue(t *testing.T, section string) string {
 	return out.String()
 }
 
-// dialogue is a world in which parties take turns.
+// A dialogue is a test environment in which a client and endpoints act in
+// scripted steps.
 type dialogue struct {
 	*testEnv
 	env          *Env
@@ -94,13 +103,13 @@ type dialogue struct {
 	done         chan struct{}
 	activeChain  atomic.Pointer[compiled.Chain]
 	connInfo     filter.Conn
-	proxyConn    *h2.Conn     // the proxy's side of the connection that has the client's tunnel
-	clientTunnel message.Conn // the client's side of that tunnel
-	clientConn   *h2.Conn     // in it, of a client that speaks HTTP/2
+	proxyConn    *h2.Conn     // proxy side of the HBONE connection
+	clientTunnel message.Conn // client side of the tunnel
+	clientConn   *h2.Conn     // used if the client uses HTTP/2
 	log          *testPeer
 	watcher      *tap.Watcher
 
-	// Under world.mu:
+	// The following fields are guarded by testEnv.mu.
 	peers          []*testPeer
 	latestPeer     map[string]*testPeer
 	connCounts     map[string]int
@@ -108,7 +117,7 @@ type dialogue struct {
 	failingWrite   string
 	pipes          []net.Conn
 	usedExchanges  []*exchange
-	admission      *Admission // of a tunnel
+	admission      *Admission // of the last CONNECT request
 }
 
 func (d *dialogue) ForNewRequest() *compiled.Chain { return d.activeChain.Load() }
@@ -119,7 +128,8 @@ func (d *dialogue) Current() (*compiled.Chain, recheck.Result) {
 
 var discardLogger = slog.New(slog.DiscardHandler)
 
-// throughTunnel gives an endpoint the hops of a pod in the mesh.
+// withHBONEHops makes e reachable through an HBONE tunnel, like a pod in the
+// mesh, and returns e.
 func withHBONEHops(e *compiled.Endpoint) *compiled.Endpoint {
 	e.Hops = []compiled.Hop{
 		{Dial: "node"}, {Connect: &compiled.ConnectRequest{Authority: e.Address.String(), WantsPeerInfo: true}},
@@ -137,7 +147,7 @@ func (d *dialogue) pushClusters() {
 	d.env.Clusters.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": d.cluster, "m": mirrorCluster}})
 }
 
-// open starts the proxy and connects the client.
+// startProxy starts the proxy and connects the client.
 func (d *dialogue) startProxy() {
 	d.compileConfiguredRoute()
 	d.log = d.addPeer("log", nil, nil)
@@ -202,7 +212,8 @@ func (d *dialogue) startProxy() {
 	synctest.Wait()
 }
 
-func (d *dialogue) serveInBackground(c *h2.Conn) { go func() { _ = c.Serve() }() } // its streams learn how it ends
+// Errors surface on the streams.
+func (d *dialogue) serveInBackground(c *h2.Conn) { go func() { _ = c.Serve() }() }
 
 func (d *dialogue) newPipe() (local, remote net.Conn) {
 	local, remote = net.Pipe()
@@ -212,7 +223,8 @@ func (d *dialogue) newPipe() (local, remote net.Conn) {
 	return local, remote
 }
 
-// serve is the proxy's side of a stream of the client's HBONE connection.
+// serveHBONEStream is the proxy's handler for a stream of the client's HBONE
+// connection.
 func (d *dialogue) serveHBONEStream(s *h2.Stream) {
 	if d.onHBONEPort {
 		d.env.ServeStream(failingStream{s, d}, &d.connInfo, d.ForNewRequest(), d)
@@ -226,7 +238,7 @@ func (d *dialogue) serveHBONEStream(s *h2.Stream) {
 		Conn: s.Tunnel(), Info: &d.connInfo, Chains: d, HTTP2: d.http2, H2Options: &h2.Options{Logger: discardLogger},
 		Prefix: make([]byte, 3),
 	}
-	if _, err := io.ReadFull(c.Conn, c.Prefix); err != nil { // as who finds out the protocol does
+	if _, err := io.ReadFull(c.Conn, c.Prefix); err != nil { // as protocol detection does
 		return
 	}
 	if err := d.env.ServeConn(c); errors.Is(err, ErrParked) {
@@ -234,7 +246,8 @@ func (d *dialogue) serveHBONEStream(s *h2.Stream) {
 	}
 }
 
-// enter is an internal listener. That called "echo" has a service, which says what it hears.
+// newTunnelHandler simulates internal listeners. Only the listener named "echo"
+// has a service, which echoes its input.
 func (d *dialogue) newTunnelHandler(x *filter.Exchange, a *Admission, to *compiled.InternalListener) TunnelHandler {
 	if to.Name != "echo" {
 		return nil
@@ -250,7 +263,7 @@ func (d *dialogue) newTunnelHandler(x *filter.Exchange, a *Admission, to *compil
 type echoHandler struct{}
 
 func (echoHandler) Serve(t message.Conn) {
-	_, _ = io.Copy(t, t) // the client sees what is missing
+	_, _ = io.Copy(t, t) // the client notices missing data
 	_ = t.Close()
 }
 
@@ -263,14 +276,14 @@ func (d *dialogue) addPeer(name string, tunnel message.Conn, s *h2.Stream) *test
 	return p
 }
 
-// DialContext connects to the node that all endpoints are on.
+// DialContext connects to the simulated node that hosts all endpoints.
 func (d *dialogue) DialContext(context.Context, string, string) (net.Conn, error) {
 	local, remote := d.newPipe()
 	d.serveInBackground(h2.NewServer(remote, h2.Options{Logger: discardLogger}, d.serveEndpointTunnel))
 	return local, nil
 }
 
-// accept is an endpoint's side of a tunnel.
+// serveEndpointTunnel serves the endpoint's side of an upstream tunnel.
 func (d *dialogue) serveEndpointTunnel(s *h2.Stream) {
 	var h message.Head
 	if _, err := s.ReadHead(&h); err != nil {
@@ -289,7 +302,7 @@ func (d *dialogue) serveEndpointTunnel(s *h2.Stream) {
 	if s.WriteHead(&h, h.Status != 200) != nil || s.Flush() != nil || h.Status != 200 || s.Await() != nil {
 		return
 	}
-	if n, _ := s.Buffered(); n == 0 { // no request has come in it
+	if n, _ := s.Buffered(); n == 0 { // the tunnel carried no request
 		return
 	}
 	d.mu.Lock()
@@ -326,7 +339,7 @@ func (d *dialogue) runStep(word, rest string) {
 	case "drain":
 		d.env.Draining.Store(true)
 	case "park":
-		d.proxyConn.ParkIdle() // the first look only marks them
+		d.proxyConn.ParkIdle() // the first call only marks idle streams
 		d.proxyConn.ParkIdle()
 	default:
 		d.runPeerStep(word, rest)
@@ -393,7 +406,8 @@ func (d *dialogue) recheck() {
 	}
 }
 
-// tell returns what has come of a step: first at the endpoints, then at the client, then in the log.
+// formatEvents returns the events that a step has caused, ordered by endpoints,
+// client and log. An event shows its time if that differs from before.
 func (d *dialogue) formatEvents(before time.Duration) (out string) {
 	d.mu.Lock()
 	all := slices.Clone(d.peers)
@@ -414,7 +428,8 @@ func (d *dialogue) formatEvents(before time.Duration) (out string) {
 	return out
 }
 
-// close ends all connections, and wants nothing to be left of their requests.
+// close closes all connections, and checks that their requests left no
+// counters, reservations or data behind.
 func (d *dialogue) close() {
 	d.mu.Lock()
 	pipes := d.pipes
@@ -425,7 +440,7 @@ func (d *dialogue) close() {
 	close(d.done)
 	c, copied := d.env.Clusters.Get("c"), d.env.Clusters.Get("m")
 	d.env.Clusters.Close()
-	time.Sleep(time.Hour) // for whoever still waits, and for timers that come late
+	time.Sleep(time.Hour) // let blocked goroutines and timers finish
 	synctest.Wait()
 	checkGaugesZero(d.t, &d.env.Stats)
 	checkGaugesZero(d.t, &c.Stats)
@@ -440,13 +455,16 @@ func (d *dialogue) close() {
 	}
 }
 
-// noRoom is a kind of work for which there is no memory, as long as no time passes.
+// exhaustedMemoryGate returns a memory gate that rejects all work, as long as
+// the simulated clock does not advance.
 func exhaustedMemoryGate(inFlight *atomic.Int64) *memory.WorkKind {
-	limit := debug.SetMemoryLimit(-1) // a monitor sets that of the process
+	limit := debug.SetMemoryLimit(-1) // NewMonitor changes the process limit
 	defer debug.SetMemoryLimit(limit)
 	m := memory.NewMonitor(memory.Options{Limit: 64 << 10})
 	var other atomic.Int64
 	first := m.AddWorkKind(1, &other)
-	first.Admit(other.Add(1), netip.AddrPort{}) // has garbage looked for, so that the next one does not
+	// This call triggers the garbage collection, so that the next call does
+	// not.
+	first.Admit(other.Add(1), netip.AddrPort{})
 	return m.AddWorkKind(1, inFlight)
 }

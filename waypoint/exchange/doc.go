@@ -1,26 +1,35 @@
-// Package exchange is the life of one HTTP request. Its steps are functions, each of which ends the request or hands it on:
+// Package exchange processes one HTTP request from its headers to its log
+// record. Each step is a function that either ends the request or passes it to
+// the next step:
 //
-//	run        exchange.go  the steps, from the head to the record
-//	prepare    request.go   normalise the path, sanitise headers, find the client, request id, trace
-//	filters    exchange.go  the chain's filters, in the order of the config; life.go has what they may ask of the request
-//	forward    forward.go   the route and its cluster; one attempt after the other
-//	attempt    attempt.go   the endpoint's side: choose one, connect, send, and wait for the answer's head
-//	respond    response.go  the answer's head through the filters in reverse, its body and trailers
-//	finish     record.go    one record goes to metrics, access log and span
+//	run                exchange.go  runs all steps
+//	prepareRequest     request.go   normalizes the path, sanitizes headers, and sets
+//	                                the client address, request ID and trace span
+//	runRequestFilters  exchange.go  runs the chain's filters in the configured order
+//	forward            forward.go   selects the route and cluster, and retries
+//	attempt            attempt.go   picks an endpoint, connects, sends the request
+//	                                and waits for the response headers
+//	forwardResponse    response.go  runs the filters in reverse order, and copies
+//	                                the response body and trailers
+//	finish             record.go    sends the record to metrics, logs and the span
 //
-// What becomes of a request that gets no answer of an endpoint, and whether it is tried again, is decided in outcome.go, and reply.go sends the answer.
-// What ends a request from outside, timers and the client, is in deadlines.go. body.go carries the request's body, and passage.go takes bodies through the
-// filters that want them.
+// outcome.go decides how a request without an upstream response ends and
+// whether it is retried, and reply.go sends the local reply. deadlines.go
+// handles timeouts and client disconnects. body.go forwards the request body,
+// bodyfilter.go passes bodies through filters, and callbacks.go implements the
+// operations that filters call.
 //
-// HTTP/1.1 and HTTP/2 differ only in who implements message.Stream; nothing here asks which it is, save for telemetry and for
-// the choice of the upstream protocol.
+// HTTP/1.1 and HTTP/2 differ only in their implementation of [message.Stream].
+// This package checks the version mainly for telemetry and to select the
+// upstream protocol.
 //
-// Concurrency: a request is one goroutine. A second one carries the request's body when it is not all there yet, so that
-// bodies stream both ways at once. The connection's reader calls deadlines.leave when the client gives up; it only marks the
-// request and resets the upstream stream.
+// Each request runs on one goroutine. If the request body has not fully
+// arrived, a second goroutine forwards it, so that bodies can stream in both
+// directions. When the client resets the stream, the connection's reader
+// goroutine calls deadlines.onDownstreamReset, which only marks the request and
+// resets the upstream stream.
 //
-// The configuration is taken once per request, when its head has been read, and used to its end: a push holds for the next
-// request, also on a connection that is kept.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// A request selects its configuration once, when its headers arrive, and uses
+// it until it ends. A push applies to the next request, even on a keep-alive
+// connection.
 package exchange

@@ -20,36 +20,46 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 )
 
-// Env is what all exchanges of a process share. Its fields are set before the first one.
+// Env holds the dependencies and state that all exchanges of a process share.
+// Its fields must be set before the first request.
 type Env struct {
 	Clusters *cluster.Manager
-	// Peer finds the workload of an endpoint, nil if none is known. told is what its proxy says, if it was asked.
+	// LookupPeer returns the workload of ep, or nil if it is unknown. info is
+	// the metadata that the endpoint's proxy sent in its CONNECT response, and
+	// may be nil.
 	LookupPeer func(ep *compiled.Endpoint, info *hbone.PeerInfo) *telemetry.Peer
-	// RequestID makes a request id (a UUID).
+	// NewRequestID returns a new request ID, which is a UUID.
 	NewRequestID func() string
-	// Gateways are the identities of those whose x-forwarded-for is believed; nil: everybody's.
+	// TrustedGateways lists the identities whose x-forwarded-for header is
+	// trusted. If it is nil, all clients are trusted.
 	TrustedGateways compiled.IdentityPatterns
-	// Enter makes the inside of a CONNECT that was routed to an internal listener, before the CONNECT is answered; nil: it would
-	// lead nowhere. The Inside keeps nothing of x; it may keep a.
+	// NewTunnelHandler returns the handler for a CONNECT request that was
+	// routed to an internal listener, or nil if the tunnel has no destination.
+	// It is called before the response is sent. The handler may retain a but no
+	// part of x.
 	NewTunnelHandler func(x *filter.Exchange, a *Admission, to *compiled.InternalListener) TunnelHandler
-	// Draining: answers to HTTP/1.1 requests say Connection: close, and an HTTP/2 connection gets GOAWAY with its next request.
+	// If Draining is true, HTTP/1.1 responses include "Connection: close", and
+	// an HTTP/2 connection receives a GOAWAY with its next request.
 	Draining atomic.Bool
-	// DrainTime is how long a request may continue after a push has changed one of
-	// its guards. If it is zero, Istio's default of 45 seconds applies.
+	// DrainTime is how long a request may continue after a push has changed one
+	// of its guards. If it is zero, Istio's default of 45 seconds applies.
 	DrainTime time.Duration
 	Logger    *slog.Logger
 	Stats     Stats
-	// Budget bounds long heads and what filters make exchanges hold of bodies, together with what waits to be read; nil: nothing does.
+	// Budget limits the total memory of large headers, of bodies buffered for
+	// filters and of unread received data. If it is nil, there is no limit.
 	Budget *h2.Budget
-	// Room tells whether there is memory for one more request; nil: there always is.
+	// MemoryGate decides whether there is enough memory for another request. If
+	// it is nil, all requests are admitted.
 	MemoryGate *memory.WorkKind
-	// Routes count requests by route while somebody looks; nil: never.
+	// RouteMetrics counts requests by route while the counts are being watched.
+	// It may be nil.
 	RouteMetrics *metrics.Routes
 	// History records the traffic of each Service. It may be nil.
 	History *history.Recorder
-	// Failures are told of requests that fail; nil: nobody is.
+	// FailureLog receives the requests that fail. It may be nil.
 	FailureLog *diagnosis.Log
-	// Tap shows requests as they end; nil: to nobody.
+	// Tap streams finished requests to live watchers. It may be nil.
 	Tap *tap.Tap
 
 	date            dateCache
@@ -57,14 +67,14 @@ type Env struct {
 	tunnelSnapshots recheck.SnapshotCache
 }
 
-// Inside is what a tunnel leads into.
+// A TunnelHandler serves the traffic inside a CONNECT tunnel.
 type TunnelHandler interface {
-	// Serve takes over the tunnel's bytes, once the CONNECT has been answered. It returns when the tunnel is over, or has given its
-	// goroutine back.
+	// Serve takes over the tunnel after the response to CONNECT has been sent.
+	// It returns when the tunnel is closed or has been parked.
 	Serve(t message.Conn)
 }
 
-// Stats count what exchanges do, over all chains.
+// Stats holds request counters, summed over all filter chains.
 type Stats struct {
 	Requests        atomic.Uint64
 	Active          atomic.Int64
@@ -73,6 +83,10 @@ type Stats struct {
 	DownstreamReset atomic.Uint64
 	Retries         atomic.Uint64
 	Mirrors         atomic.Uint64
-	MirrorsLeftOut  atomic.Uint64 // WebSockets, and where there is no such cluster
-	Refused         atomic.Uint64 // answered 500 because the chain or route is refused
+	// MirrorsLeftOut counts mirrors that were skipped for an upgrade, or for a
+	// missing or unsupported cluster.
+	MirrorsLeftOut atomic.Uint64
+	// Refused counts requests that failed closed with a 500 because of
+	// unsupported configuration.
+	Refused atomic.Uint64
 }

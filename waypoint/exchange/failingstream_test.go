@@ -8,7 +8,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// deaf is a client's stream to which something cannot be written, though nobody has been told yet that the client is gone.
+// A failingStream is a downstream stream on which selected writes fail,
+// although no reset has been reported yet.
 type failingStream struct {
 	*h2.Stream
 	d *dialogue

@@ -17,31 +17,37 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
-// filters are those that scenarios may name.
+// simpleFilters maps the names that scenarios use to the test filters without
+// an argument.
 var simpleFilters = map[string]filter.HTTP{
-	"upper":        upperCaseFilter{},     // makes bodies upper-case, piece by piece
-	"refuses bad":  requestBodyRejecter{}, // ends a request whose body has "bad"
-	"dislikes bad": responseBodyFailer{},  // ends an answer whose body has "bad"
-	"fails bad":    requestBodyFailer{},   // fails on a request's body that has "bad"
-	"counts":       bodySizeFilter{},      // says in trailers how long the bodies were
-	"relays":       takeAndReturnFilter{}, // takes both, and gives them as they are
-	"signs":        bodySuffixFilter{},    // adds something behind both bodies
-	"replaces":     bodyReplacer{},        // puts "other" in the place of both, and gives one to a message without
-	"answers":      responseReplacer{},    // has another answer in the place of the endpoint's
-	"detours":      delayingFilter{},      // reads both on a goroutine of its own, and gives each word back when the next has come
+	"upper":        upperCaseFilter{},     // converts bodies to upper case
+	"refuses bad":  requestBodyRejecter{}, // rejects a request body with "bad"
+	"dislikes bad": responseBodyFailer{},  // fails on a response body with "bad"
+	"fails bad":    requestBodyFailer{},   // fails on a request body with "bad"
+	"counts":       bodySizeFilter{},      // adds the body size as a trailer
+	"relays":       takeAndReturnFilter{}, // takes both bodies and returns them
+	"signs":        bodySuffixFilter{},    // appends a suffix to both bodies
+	"replaces":     bodyReplacer{},        // sets both bodies to "other"
+	"answers":      responseReplacer{},    // replaces the response with a reply
+	// This filter reads both bodies on a separate goroutine, and emits each
+	// chunk when the next arrives.
+	"detours": delayingFilter{},
 }
 
-// filtersWith are others, which have a value.
+// filterFactories maps the names that scenarios use to constructors of the test
+// filters that accept an argument.
 var filterFactories = map[string]func(string) filter.HTTP{
-	"reads": func(v string) filter.HTTP { n, _ := strconv.Atoi(v); return bodyReadingFilter{limit: n} }, // looks at so much of both bodies, and says what it has seen
-	"sets": func(v string) filter.HTTP { // NAME:VALUE, a header of the request
+	// This filter reads up to v bytes of both bodies and reports them in a
+	// header.
+	"reads": func(v string) filter.HTTP { n, _ := strconv.Atoi(v); return bodyReadingFilter{limit: n} },
+	"sets": func(v string) filter.HTTP { // sets the request header NAME:VALUE
 		name, value, _ := strings.Cut(v, ":")
 		return requestFunc(func(x *filter.Exchange) filter.Action {
 			x.Request.Fields.SetName(name, value)
 			return filter.Continue
 		})
 	},
-	"waits": func(v string) filter.HTTP { // and gives up if the request ends meanwhile
+	"waits": func(v string) filter.HTTP { // abandons the request if it is aborted
 		return requestFunc(func(x *filter.Exchange) filter.Action {
 			if !x.Wait(mustParseDuration(v)) {
 				return filter.Abandon
@@ -49,7 +55,7 @@ var filterFactories = map[string]func(string) filter.HTTP{
 			return filter.Continue
 		})
 	},
-	"holds": func(v string) filter.HTTP { // memory, or refuses the request
+	"holds": func(v string) filter.HTTP { // reserves v bytes or replies with 503
 		n, _ := strconv.Atoi(v)
 		return requestFunc(func(x *filter.Exchange) filter.Action {
 			if !x.Hold(n) {
@@ -58,7 +64,7 @@ var filterFactories = map[string]func(string) filter.HTTP{
 			return filter.Continue
 		})
 	},
-	"leads": func(v string) filter.HTTP { // to a cluster by the header "to", after the route was chosen
+	"leads": func(v string) filter.HTTP { // reroutes by setting the header "to"
 		return requestFunc(func(x *filter.Exchange) filter.Action {
 			before, cluster := x.Route()
 			x.Request.Fields.SetName("to", v)
@@ -71,12 +77,12 @@ var filterFactories = map[string]func(string) filter.HTTP{
 	"gives-up": func(string) filter.HTTP {
 		return requestFunc(func(*filter.Exchange) filter.Action { return filter.Abandon })
 	},
-	"denies": func(v string) filter.HTTP { // with these details
+	"denies": func(v string) filter.HTTP { // v is the response code details
 		return requestFunc(func(x *filter.Exchange) filter.Action {
 			return x.Reply(filter.Reply{Status: http.StatusForbidden, Details: v})
 		})
 	},
-	"takes-once": func(string) filter.HTTP { // as of a token that is used up
+	"takes-once": func(string) filter.HTTP { // simulates a single-use token
 		var used atomic.Bool
 		return requestFunc(func(x *filter.Exchange) filter.Action {
 			if used.Swap(true) {
@@ -85,7 +91,8 @@ var filterFactories = map[string]func(string) filter.HTTP{
 			return filter.Continue
 		})
 	},
-	"wants": func(v string) filter.HTTP { // NAME:VALUE, and takes that header away
+	// This filter requires the header NAME:VALUE and then overwrites its value.
+	"wants": func(v string) filter.HTTP {
 		name, value, _ := strings.Cut(v, ":")
 		return requestFunc(func(x *filter.Exchange) filter.Action {
 			if got, _ := x.Request.Get(name); got != value {
@@ -95,7 +102,9 @@ var filterFactories = map[string]func(string) filter.HTTP{
 			return filter.Continue
 		})
 	},
-	"forbids": func(v string) filter.HTTP { // by policy, or because the service that decides is "down"
+	// This filter denies by policy, or because the authorization service is
+	// "down".
+	"forbids": func(v string) filter.HTTP {
 		return requestFunc(func(x *filter.Exchange) filter.Action {
 			x.Record.Authz.Verdict = &telemetry.Verdict{Policy: "shop/none"}
 			return x.Reply(filter.Reply{
@@ -111,7 +120,7 @@ var filterFactories = map[string]func(string) filter.HTTP{
 		})
 	},
 	"reports": func(string) filter.HTTP { return finishMarker{} },
-	"looks": func(string) filter.HTTP { // at the request's route and trailers, and says what it has seen
+	"looks": func(string) filter.HTTP { // replies with the route and trailers
 		return requestFunc(func(x *filter.Exchange) filter.Action {
 			route, cluster := x.Route()
 			return x.Reply(filter.Reply{Status: http.StatusOK,
@@ -121,20 +130,20 @@ var filterFactories = map[string]func(string) filter.HTTP{
 	},
 	"stands-by": func(v string) filter.HTTP { return replyObserver{replacesReply: v == "and-answers"} },
 	"limits":    func(string) filter.HTTP { return exhaustedRateLimit{} },
-	"interrupts": func(v string) filter.HTTP { // the request after so long
+	"interrupts": func(v string) filter.HTTP { // calls Interrupt after the duration v
 		return requestFunc(func(x *filter.Exchange) filter.Action {
 			t := time.AfterFunc(mustParseDuration(v), x.Interrupt)
 			x.OnEnd(func() { t.Stop() })
 			return filter.Continue
 		})
 	},
-	"sleeps": func(v string) filter.HTTP { // whatever becomes of the request
+	"sleeps": func(v string) filter.HTTP { // blocks even if the request is aborted
 		return requestFunc(func(*filter.Exchange) filter.Action {
 			time.Sleep(mustParseDuration(v))
 			return filter.Continue
 		})
 	},
-	"remembers": func(string) filter.HTTP { // something of the client in each place that filters have
+	"remembers": func(string) filter.HTTP { // stores client data in all filter storage
 		return requestFunc(func(x *filter.Exchange) filter.Action {
 			x.Metadata.SetString("token", "sub", "ann")
 			x.State.Set("user", "ann", filter.NotShared)
@@ -142,10 +151,12 @@ var filterFactories = map[string]func(string) filter.HTTP{
 			return filter.Continue
 		})
 	},
-	"panics": func(v string) filter.HTTP { return panickingFilter{trigger: v} }, // when a body has that
+	// panics if a body contains v.
+	"panics": func(v string) filter.HTTP { return panickingFilter{trigger: v} },
 }
 
-// bystander marks the answers to requests that have not reached it, or has another answer.
+// A replyObserver adds a header to the local replies of requests that did not
+// reach it, or replaces those replies.
 type replyObserver struct{ replacesReply bool }
 
 func (replyObserver) Name() string                           { return "test" }
@@ -298,14 +309,14 @@ func (delayingFilter) delayBody(x *filter.Exchange, h *header.Fields) {
 	x.SetBodySource(pipeSource{r})
 }
 
-// piped is the end of a pipe as the source of a body.
+// A pipeSource adapts the read end of a pipe to [filter.BodySource].
 type pipeSource struct{ *io.PipeReader }
 
 func (pipeSource) Buffered() (int, bool)   { return 0, false }
 func (pipeSource) Trailer() *header.Fields { return nil }
 func (p pipeSource) Close()                { _ = p.PipeReader.Close() }
 
-// limiter is a rate limit whose quota is used up.
+// exhaustedRateLimit is a filter that rejects every request with a 429.
 type exhaustedRateLimit struct{ testFilterName }
 
 func (exhaustedRateLimit) Request(x *filter.Exchange) filter.Action {
@@ -362,7 +373,8 @@ func (takeAndReturnFilter) Response(x *filter.Exchange) {
 	}
 }
 
-// reporter is told of each request's end, and leaves a mark in its record.
+// finishMarker is a [filter.Finisher] that appends a marker to the response
+// code details.
 type finishMarker struct{ testFilterName }
 
 func (finishMarker) Request(*filter.Exchange) filter.Action { return filter.Continue }

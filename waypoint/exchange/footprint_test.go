@@ -10,10 +10,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// cacheLine is what a processor fetches at a time.
+// cacheLineSize is the size of a CPU cache line in bytes.
 const cacheLineSize = 64
 
-// lines counts the cache lines of an exchange that have something in them when its request is logged.
+// A cacheLineCounter is an access log that records which cache lines of an
+// exchange are non-zero when its request is logged.
 type cacheLineCounter struct{ used []int }
 
 func (l *cacheLineCounter) Log(r *telemetry.Record) {
@@ -26,8 +27,12 @@ func (l *cacheLineCounter) Log(r *telemetry.Record) {
 	}
 }
 
-// With hundreds of requests under way what they have in memory is not in the cache, and waiting for it is most of what they cost. So an exchange
-// may only grow where a plain request does not look. The figures are what there is: whoever makes them smaller writes that down here.
+// TestExchangeCacheFootprint limits the size of an exchange and the number of
+// cache lines that a plain GET touches. With hundreds of requests in flight,
+// their state is not in the CPU cache, and cache misses dominate their cost. An
+// exchange may therefore grow only in fields that a plain request does not
+// touch. The limits are the current measurements; lower them when you shrink
+// the struct.
 func TestExchangeCacheFootprint(t *testing.T) {
 	const maxLines, maxBytes = 31, 3888
 	l := &cacheLineCounter{}

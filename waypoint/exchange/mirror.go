@@ -14,12 +14,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
-// mirrorTimeout bounds the time for a connection, and that from the end of the copied body on: nobody waits for a copy, so nothing else ends
-// it. Envoy uses the route's timeout, which istiod leaves at none.
+// mirrorTimeout limits how long a mirrored request may take to connect, and how
+// long it may continue after its body has ended. No client waits for a mirrored
+// request, so nothing else would end it. Envoy uses the route's timeout, which
+// istiod leaves unlimited.
 const mirrorTimeout = 15 * time.Second
 
-// mirror sends copies of the request to the clusters that the route names, and forgets the answers. A body that is not there yet follows as
-// it comes; the request itself never waits for a copy.
+// startMirrors sends the request to the route's mirror clusters in the
+// background, and discards their responses. A body that is still arriving is
+// streamed to the mirrors. The original request never waits for a mirror.
 func (e *exchange) startMirrors(f *route.Forward) {
 	for i := range f.Mirrors {
 		m := &f.Mirrors[i]
@@ -37,12 +40,14 @@ func (e *exchange) startMirrors(f *route.Forward) {
 			head.Authority += "-shadow"
 		}
 		head.Fields.Del(header.Expect)
-		if m.TraceSampled != nil { // istiod has copies left out of the traces of what is copied
+		// istiod excludes mirrored requests from the original request's trace.
+		if m.TraceSampled != nil {
 			span := e.span.Sample(*m.TraceSampled)
 			span.Inject((*traceCarrier)(head))
 		}
 		e.env.Stats.Mirrors.Add(1)
-		bound := c.BindRequest(&e.req, e.x.Conn.Remote, e.x.Conn.Local) // by the name of the service, without the suffix
+		// Uses the authority without "-shadow".
+		bound := c.BindRequest(&e.req, e.x.Conn.Remote, e.x.Conn.Local)
 		go sendMirror(c, cluster.PickContext{OriginalDst: e.x.Conn.Local, DynamicHost: e.req.Authority}, bound, head,
 			e.body.newMirrorBody(), e.body.none, e.downstream.Version())
 	}
@@ -64,7 +69,9 @@ func sendMirror(
 	defer lease.Release()
 	stop := context.AfterFunc(body.ctx, func() { up.Reset(message.Cancel) })
 	defer func() {
-		if !stop() { // the reset may still be on its way, and the connection must not be another's then
+		// The other goroutine's reset may still be pending, so the connection
+		// must not be reused.
+		if !stop() {
 			up.Reset(message.Cancel)
 		}
 	}()
@@ -74,7 +81,7 @@ func sendMirror(
 	}
 	sent := make(chan struct{})
 	if noBody {
-		_ = up.Flush() // what goes wrong shows in the answer
+		_ = up.Flush() // errors surface when reading the response
 		close(sent)
 	} else {
 		go func() {
@@ -89,12 +96,14 @@ func sendMirror(
 		host.Stats.RequestsSuccess.Add(1)
 	}
 	if !body.isComplete() {
-		body.cancel() // who has answered already needs no more of it
+		// The mirror has already responded and does not need the rest of the
+		// body.
+		body.cancel()
 	}
 	<-sent
 }
 
-// discard reads an answer to its end.
+// discardResponse reads a response from up to its end and discards it.
 func discardResponse(up message.Stream, head *message.Head) error {
 	for {
 		end, err := up.ReadHead(head)
@@ -109,23 +118,28 @@ func discardResponse(up message.Stream, head *message.Head) error {
 	return err
 }
 
-// copyAhead is how far a copied request may fall behind the original: what Envoy buffers for a connection. A slower one is given up.
+// maxMirrorBacklog is how many bytes a mirrored request may lag behind the
+// original before it is canceled. It equals Envoy's default connection buffer
+// limit.
 const maxMirrorBacklog = 1 << 20
 
-// bodyCopy is the body of a copied request: what has come of the original's, and has not been sent yet. The original's side never waits.
+// A mirrorBody queues the body bytes that have arrived for the original request
+// but have not yet been sent to a mirror. Adding bytes never blocks the
+// original request.
 type mirrorBody struct {
-	budget *h2.Budget         // for what waits
-	ctx    context.Context    //nolint:containedctx // ends when nobody sends the copy any more
-	cancel context.CancelFunc // ends the copy before its end
+	budget *h2.Budget         // charged for pending
+	ctx    context.Context    //nolint:containedctx // done when the mirrored request ends
+	cancel context.CancelFunc // aborts the mirrored request
 
 	mu       sync.Mutex
 	cond     sync.Cond
 	pending  []byte
 	trailer  *header.Fields
-	complete bool // all of the body has come
+	complete bool // the whole body has been queued
 }
 
-// copy makes a copy of the body, with what is there of it so far.
+// newMirrorBody returns a mirror body that starts with the bytes received so
+// far. Bytes that arrive later are added to it.
 func (b *requestBody) newMirrorBody() *mirrorBody {
 	c := &mirrorBody{budget: b.e.env.Budget}
 	c.cond.L = &c.mu
@@ -145,7 +159,8 @@ func (b *requestBody) newMirrorBody() *mirrorBody {
 	return c
 }
 
-// leaveCopies gives up the copies of a body that nobody reads on.
+// cancelMirrors cancels the mirrored requests whose body is incomplete. It is
+// called when the original body is no longer being read.
 func (b *requestBody) cancelMirrors() {
 	for i, c := range b.mirrors {
 		if !c.isComplete() {
@@ -156,7 +171,8 @@ func (b *requestBody) cancelMirrors() {
 	b.mirrors = b.mirrors[:0]
 }
 
-// put adds bytes, or gives the copy up if it has fallen too far behind.
+// enqueue adds p to the queue. It cancels the mirrored request instead if the
+// backlog or the memory budget would be exceeded.
 func (c *mirrorBody) enqueue(p []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -170,7 +186,7 @@ func (c *mirrorBody) enqueue(p []byte) {
 	}
 }
 
-// whole tells whether all of the body has come.
+// isComplete reports whether the whole body has been queued.
 func (c *mirrorBody) isComplete() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -189,7 +205,7 @@ func (c *mirrorBody) markComplete(trailer *header.Fields) {
 	c.cond.Signal()
 }
 
-// leave is the end of the copy.
+// release cancels the mirrored request and releases the memory of its queue.
 func (c *mirrorBody) release() {
 	c.cancel()
 	c.mu.Lock()
@@ -198,7 +214,8 @@ func (c *mirrorBody) release() {
 	c.pending = nil
 }
 
-// send sends the body as it comes. What goes wrong shows on the stream's reading side.
+// send writes the body to up as it arrives. It does not return errors, because
+// they surface when the response is read.
 func (c *mirrorBody) send(up message.Stream) {
 	if up.Flush() != nil {
 		return
@@ -218,7 +235,7 @@ func (c *mirrorBody) send(up message.Stream) {
 		case err != nil || c.ctx.Err() != nil:
 			return
 		case last:
-			_ = up.CloseWrite(c.trailer) // as above
+			_ = up.CloseWrite(c.trailer) // errors surface when reading the response
 			return
 		case up.Flush() != nil:
 			return

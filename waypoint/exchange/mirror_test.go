@@ -6,7 +6,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 )
 
-// A copy that falls too far behind its original is given up, and gives back what it holds.
+// TestSlowMirrorIsCanceled verifies that a mirrored request that exceeds its
+// backlog is canceled and releases its memory.
 func TestSlowMirrorIsCanceled(t *testing.T) {
 	e := newExchange()
 	e.env, e.downstream = &Env{Budget: h2.NewBudget(1 << 30)},

@@ -17,38 +17,47 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
-// What becomes of a request is decided in this file: the status of an answer of our own, the response flag and the details for logs, the cause for the log of
-// failures, and whether another attempt is made first.
+// This file decides the outcome of a request: the status of the local reply,
+// the response flag and details for access logs, the cause for the failure log,
+// and whether the request is retried first.
 
-// ending is a way in which a request, or one attempt of it, ends without the whole answer of an endpoint. What filters deny is theirs.
-// nil is none.
+// An endReason describes one way in which a request or an attempt can end
+// without a complete upstream response. Filters supply their own replies when
+// they deny a request. A nil *endReason means that nothing has failed.
 type endReason struct {
-	status      int
-	flag        telemetry.Flag
-	details     string
-	body        string         // the answer's body
-	cause       failures.Cause // for the log of failures
-	explanation string         // what that log says beside it; of a timeout the setting
+	status  int
+	flag    telemetry.Flag
+	details string
+	body    string         // body of the local reply
+	cause   failures.Cause // for the failure log
+	// explanation is added to the failure log. For a timeout, it is the name of
+	// the setting.
+	explanation string
 	class       endClass
-	retryOn     route.RetryOn // another attempt follows if the policy has one of these
+	retryOn     route.RetryOn // retry conditions that match this reason
 }
 
-// kind is what endings have in common.
+// endClass is a bit set of the properties of an [endReason].
 type endClass uint8
 
 const (
-	classTimeout  endClass = 1 << iota // a timer has ended the request, or an attempt
-	classPerTry                        // … that of a single attempt, after which another may follow
-	classStream                        // … that of the stream as a whole, whoever is waited for
-	classEndpoint                      // it says something of the attempt's endpoint
+	classTimeout  endClass = 1 << iota // a timer ended the request or attempt
+	classPerTry                        // a per-try timeout; a retry may follow
+	classStream                        // a timeout of the whole stream
+	classEndpoint                      // attributable to the attempt's endpoint
 )
 
-// anyReset are the words of retry policies that are for every attempt without an answer (Envoy: wouldRetryFromReset).
+// retryOnAnyReset holds the retry conditions that match every attempt that ends
+// without a response (Envoy: wouldRetryFromReset).
 const retryOnAnyReset = route.Retry5xx | route.RetryGatewayError | route.RetryReset
 
-// These are the endings: the answer's status, the response flag and the response code details are Envoy's, save config_refused and
-// filter_error, which it has not. "{}" stands for the reason of a reset, which is in the next column; see ending.reset. A status of
-// 0 is the configuration's, and 408 is 504 when the client's request has come whole.
+// This table lists all end reasons. The status, response flag and response code
+// details match Envoy's, except for config_refused and filter_error, which
+// Envoy does not have.
+//
+// Details of "{}" are built from the reset reason in the next column; see
+// endReason.resetReply. A status of 0 is supplied by the configuration. A
+// status of 408 becomes 504 if the request has been fully received.
 var (
 	// Timeouts.
 	perTryTimeout = newEndReason(504, "UT", "upstream_per_try_timeout", "upstream request timeout",
@@ -66,15 +75,16 @@ var (
 		classTimeout|classStream, 0)
 	requestTimeout = newEndReason(408, "", "request_overall_timeout", "request timeout", failures.SlowClient,
 		"request_timeout", classTimeout|classStream, 0)
-	// interrupted: a filter has ended the request.
+	// filterTimeout means that a filter called Interrupt.
 	filterTimeout = newEndReason(504, "UT", "filter_timeout", "upstream request timeout", failures.RouteTimeout,
 		"a timeout set by an extension", classTimeout|classStream, 0)
 
-	// withdrawn means that a push ended the request. See recheck.go.
+	// configChanged means that a push ended the request. See recheck.go.
 	configChanged = newEndReason(503, "", "configuration_changed", "", failures.DurationLimit,
 		recheck.DrainSetting, 0, 0)
 
-	// What happens to an attempt before the answer's head has come. The client gets this if there is no other attempt.
+	// Failures of an attempt before the response headers arrive. The client
+	// receives the reply only if there is no retry.
 	connectFailure = newEndReason(503, "UF", "{}", "remote connection failure", failures.EndpointUnreachable, "",
 		classEndpoint, retryOnAnyReset|route.RetryConnectFailure|route.RetryResetBeforeRequest)
 	connectTimeout = newEndReason(503, "UF", "{}", "connection timeout", failures.EndpointUnreachable, "",
@@ -90,12 +100,14 @@ var (
 	protocolError = newEndReason(502, "UPE", "{}", "protocol error", failures.BadAnswer, "", classEndpoint,
 		retryOnAnyReset)
 	unsendableRequest = newEndReason(503, "LR", "{}", "local reset", failures.BadRequest, "", 0, 0)
-	// unwanted: an answer that the retry policy does not want; the client gets it if there is no other attempt.
+	// retriableResponse means that the retry policy matches the upstream
+	// response. Such a response reaches the client only if no retry is allowed.
 	retriableResponse = newEndReason(0, "", "", "", failures.Unknown, "", 0, 0)
-	// given: the client gave up, or broke the rules in its body: the endpoint has nothing to do with it.
+	// downstreamAborted means that the client disconnected or sent an invalid
+	// body. The endpoint is not at fault.
 	downstreamAborted = newEndReason(503, "", "{}", "local reset", failures.EndpointReset, "", 0, 0)
 
-	// There is no attempt.
+	// Failures that prevent an attempt from starting.
 	noHealthyUpstream = newEndReason(503, "UH", "no_healthy_upstream", "no healthy upstream",
 		failures.NoEndpoints, "", 0, 0)
 	dnsOverflow = newEndReason(503, "UO", "dns_cache_overflow", "DNS cache overflow",
@@ -107,7 +119,7 @@ var (
 		failures.Dropped, "", 0, 0)
 	dropOverload = newEndReason(503, "DO", "drop_overload", "drop overload", failures.Dropped, "", 0, 0)
 
-	// There is no place for the request to go to.
+	// The request has no destination to be forwarded to.
 	noRoute   = newEndReason(404, "NR", "route_not_found", "", failures.NoRoute, "", 0, 0)
 	noCluster = newEndReason(0, "NC", "cluster_not_found", "", failures.NoDestination, "", 0, 0)
 	noService = newEndReason(503, "UF", "upstream_reset_before_response_started{remote_connection_failure}", "",
@@ -118,7 +130,7 @@ var (
 		"the waypoint does not support the configuration for this request; see its log and /census",
 		failures.RefusedConfig, "", 0, 0)
 
-	// The request is not one that is taken.
+	// The request is rejected.
 	requestHeadersTimeout = newEndReason(408, "", "request_header_timeout", "request header timeout",
 		failures.SlowClient, "", 0, 0)
 	missingHost = newEndReason(400, "", "missing_host_header", "", failures.BadRequest,
@@ -140,15 +152,16 @@ var (
 	overloaded  = newEndReason(503, "OM", "overload", "overload", failures.Overload, "", 0, 0)
 	filterError = newEndReason(500, "", "filter_error", "", failures.FilterFailed, "", 0, 0)
 
-	// The client gave up. Nobody gets an answer.
+	// The client aborted the request, so no response is sent.
 	clientReset        = newEndReason(0, "DR", "http2.remote_reset", "", failures.NoAnswer, "", 0, 0)
 	clientDisconnected = newEndReason(0, "DC", "downstream_remote_disconnect", "", failures.NoAnswer, "", 0, 0)
 )
 
-// endings are all rows of the table.
+// allEndReasons lists every end reason that newEndReason has created.
 var allEndReasons []*endReason
 
-// row makes an ending. flag is the short name of its response flag.
+// newEndReason creates an end reason and adds it to allEndReasons. flag is the
+// short name of a response flag, such as "UT".
 func newEndReason(
 	status int, flag, details, text string, cause failures.Cause, explanation string, kind endClass,
 	retry route.RetryOn,
@@ -164,7 +177,7 @@ func newEndReason(
 
 func (k *endReason) hasClass(class endClass) bool { return k != nil && k.class&class != 0 }
 
-// reply is the answer that the client gets.
+// reply returns the local reply that the client receives for k.
 func (k *endReason) reply() filter.Reply {
 	if k.details == "{}" {
 		return k.resetReply("", false)
@@ -176,14 +189,17 @@ func (k *endReason) reply() filter.Reply {
 	return a
 }
 
-// because is reply with words of somebody else for the log of failures.
+// replyWithReason is like reply, but sets the explanation for the failure log
+// to reason.
 func (k *endReason) replyWithReason(reason string) filter.Reply {
 	r := k.reply()
 	r.Reason = reason
 	return r
 }
 
-// reset is the answer for an attempt that was reset. transport is the error of its connection, if there was one; retried: others came before it.
+// resetReply returns the local reply for an attempt that was reset. transport
+// is the connection's error, or "". retried is true if there were earlier
+// attempts.
 func (k *endReason) resetReply(transport string, retried bool) filter.Reply {
 	reported, details := "reset reason: ", k.body
 	if retried {
@@ -198,7 +214,8 @@ func (k *endReason) resetReply(transport string, retried bool) filter.Reply {
 	}
 }
 
-// late are the details of an attempt that was reset when its answer had begun.
+// lateResetDetails returns the response code details for an attempt that was
+// reset after its response had started.
 func (k *endReason) lateResetDetails() string {
 	if k.details != "{}" {
 		return k.details
@@ -210,7 +227,8 @@ func resetDetails(when, reason string) string {
 	return "upstream_reset_" + when + "_response_started{" + strings.ReplaceAll(reason, " ", "_") + "}"
 }
 
-// malformed is the answer to a head or a body that breaks the rules of its protocol. The codec knows which.
+// malformedReply counts a request whose headers or body violate the protocol,
+// and returns its local reply. m is the codec's error.
 func (e *exchange) malformedReply(m *message.MalformedError) filter.Reply {
 	e.env.Stats.Malformed.Add(1)
 	r := filter.Reply{Status: m.Status, Body: http.StatusText(m.Status), Details: m.Details,
@@ -219,48 +237,63 @@ func (e *exchange) malformedReply(m *message.MalformedError) filter.Reply {
 	if m.Status == http.StatusNotFound {
 		r.Body = ""
 	}
-	if m.Details == missingHost.details { // Envoy's connection manager finds that out, not its codec
+	// Envoy detects this in its connection manager, not in its codec.
+	if m.Details == missingHost.details {
 		r.Body, r.Flag = "", telemetry.FlagNone
 	}
-	if m.Status == http.StatusServiceUnavailable { // the head is well, and there is no memory for it
+	// The headers are valid, but there is no memory for them.
+	if m.Status == http.StatusServiceUnavailable {
 		r.Flag, r.Cause = overloaded.flag, failures.Overload
 	}
 	return r
 }
 
-// tooLate is the answer for a timeout.
+// timeoutReply records the expired timeout k and returns its local reply.
 func (e *exchange) timeoutReply(k *endReason) filter.Reply {
 	e.ensureCold().expiredTimeout = k
 	r := k.reply()
 	if k.hasClass(classStream) && k != requestTimeout && e.requestDuration() > 0 {
-		r.Status = http.StatusGatewayTimeout // the backend is what is waited for
+		r.Status = http.StatusGatewayTimeout // the proxy was waiting for the upstream
 	}
 	return r
 }
 
-// failure is an attempt that gave no answer for the client.
+// An attemptFailure describes an attempt that produced no response for the
+// client.
 type attemptFailure struct {
 	*endReason
-	transportReason string // the connection's error, as logs have it
+	transportReason string // the connection's error, for logs
 
-	staleConn    bool          // a kept connection ended before a byte of the answer
-	notSent      bool          // the connection took no more requests when the head was to go out: nobody has seen any of it
-	unresponsive bool          // the endpoint was found silent while the request waited for a connection, and there are others
-	host         *cluster.Host // that could not be connected to, or gave no answer
-	err          error         // what was wrong with the connection, or the answer
-	poolLimit    string        // of the connection pool, which was reached
+	// staleConn is true if a reused connection closed before any byte of the
+	// response arrived.
+	staleConn bool
+	// notSent is true if the connection stopped accepting requests before the
+	// headers were written, so the endpoint received nothing.
+	notSent bool
+	// unresponsive is true if the endpoint was found to be unresponsive while
+	// the request waited for a connection, and other endpoints exist.
+	unresponsive bool
+	host         *cluster.Host // the host that failed to connect or respond
+	err          error         // the connection or response error
+	poolLimit    string        // the connection pool limit that was hit
 }
 
-// again tells whether another attempt follows a failure, and waits as long as the policy says before it.
+// waitForRetry reports whether another attempt follows the failure f. If so, it
+// first waits for the retry policy's backoff.
 //
-// Beyond Envoy's rules there is one: a kept connection on which the backend closed while the request was on its way
-// (RFC 9112, 9.3.1). If the method is idempotent and no byte of an answer came, the request is sent again, once, without
-// counting as a retry; Envoy answers 503. The same goes for a request of any method whose connection was told to take no more before the
-// head went out: in Envoy, which picks a connection and writes to it in one step, that cannot happen.
+// In two cases the request is sent again once without counting as a retry,
+// which Envoy does not do:
+//
+//   - The backend closed a keep-alive connection while the request was in
+//     transit (RFC 9112, 9.3.1), the method is idempotent, and no byte of a
+//     response arrived. Envoy responds with 503.
+//   - The connection stopped accepting requests before the headers were sent.
+//     This applies to all methods. It cannot happen in Envoy, which picks a
+//     connection and writes to it in one step.
 func (e *exchange) waitForRetry(f *attemptFailure) bool {
 	s := &e.retry
 	switch {
-	case f.endReason == retriableResponse: // decided when the answer was there
+	case f.endReason == retriableResponse: // decided when the response arrived
 	case e.hasClientAborted() || e.headersSent || !e.body.canReplay():
 		return false
 	case (f.notSent || f.staleConn && isIdempotent(e.req.Method) && !s.requestExcluded) && !s.resent:
@@ -273,15 +306,17 @@ func (e *exchange) waitForRetry(f *attemptFailure) bool {
 	e.env.Stats.Retries.Add(1)
 	e.Wait(s.nextBackoff(e.attemptIndex))
 	e.invalidateClock()
-	if expired := e.expiredReason(); expired != nil { // which is then what the request failed of
+	// The timeout becomes the cause of the failure.
+	if expired := e.expiredReason(); expired != nil {
 		f.endReason = expired
 		return false
 	}
 	return !e.hasClientAborted()
 }
 
-// mayRetry tells whether the policy's number of retries, and the cluster's circuit breaker, allow one more. What the latter gives is given back when that attempt
-// ends; see proxy.
+// acquireRetry reports whether the retry policy's limit and the cluster's
+// circuit breaker allow another retry. If so, it takes a circuit breaker slot,
+// which proxyWithRetries releases when that attempt ends.
 func (e *exchange) acquireRetry() bool {
 	s := &e.retry
 	switch {
@@ -296,15 +331,17 @@ func (e *exchange) acquireRetry() bool {
 	return false
 }
 
-// triesAgain tells whether another attempt follows an endpoint's answer.
+// shouldRetryResponse reports whether the upstream response h is retried. If
+// so, it has acquired a retry slot.
 func (e *exchange) shouldRetryResponse(h *message.Head) bool {
 	s := &e.retry
 	return s.retryOn != 0 && s.isRetriableResponse(h) && (e.attemptIndex >= s.maxRetries || e.body.canReplay()) &&
 		e.acquireRetry()
 }
 
-// wantsAnswer tells whether an answer may be tried again (Envoy: wouldRetryFromHeaders). gRPC statuses count when they are in
-// the head, that is in an answer that consists of trailers only.
+// isRetriableResponse reports whether the response h matches the retry
+// conditions (Envoy: wouldRetryFromHeaders). A gRPC status is considered only
+// if it is in the headers, that is, in a trailers-only response.
 func (s *retryState) isRetriableResponse(h *message.Head) bool {
 	if h.Fields.Has(header.XEnvoyOverloaded) {
 		return false
@@ -328,7 +365,8 @@ func (s *retryState) isRetriableResponse(h *message.Head) bool {
 	return status != "" && s.retryOn&retryOnByGRPCStatus[status] != 0
 }
 
-// grpcRetries are the words of retry policies for statuses of gRPC.
+// retryOnByGRPCStatus maps a grpc-status value to the retry condition that
+// matches it.
 var retryOnByGRPCStatus = map[string]route.RetryOn{
 	"1":  route.RetryGRPCCancelled,
 	"4":  route.RetryGRPCDeadlineExceeded,
@@ -345,7 +383,8 @@ func isIdempotent(method string) bool {
 	return false
 }
 
-// giveUp answers for the last attempt.
+// replyWithFailure sends the local reply for f, the failure of the last
+// attempt.
 func (e *exchange) replyWithFailure(f *attemptFailure) {
 	if e.hasClientAborted() {
 		return // recorded by finish
@@ -376,11 +415,14 @@ func (e *exchange) replyWithFailure(f *attemptFailure) {
 	e.sendLocalReply(r)
 }
 
-// cutOff is a response that ended before its end: the client must see that, so its stream is reset.
+// abortResponse handles an error in the middle of a response. It records the
+// cause and resets both streams, so that the client can detect that the
+// response is incomplete.
 func (e *exchange) abortResponse(err error) {
 	if e.hasClientAborted() {
-		// One that asked for the connection to be closed leaves as soon as it has counted the last byte, which may be before we
-		// have seen the end ourselves. That is an answer like any other.
+		// A client that requested "Connection: close" disconnects as soon as it
+		// has the last byte, possibly before the proxy has seen the end of the
+		// body. Such a response is complete.
 		e.responseComplete = e.sentFullContentLength()
 		return
 	}
@@ -396,7 +438,7 @@ func (e *exchange) abortResponse(err error) {
 			t.cause, t.expiredTimeout = reason.cause, reason
 		}
 		if reason == connTerminated && e.lease.Stream.Version() != message.HTTP2 {
-			reason = protocolError // HTTP/1.1 says how a body ends, and it did not
+			reason = protocolError // the HTTP/1.1 body ended prematurely
 		}
 		e.recordOutcome(reason.flag, reason.lateResetDetails())
 	}
@@ -404,7 +446,8 @@ func (e *exchange) abortResponse(err error) {
 	e.downstream.Reset(message.InternalError)
 }
 
-// noteNotPassed notes why the body of an answer has not come through the filters.
+// recordBodyFilterError records why the response body could not be passed
+// through the filters.
 func (e *exchange) recordBodyFilterError(err error) {
 	r := filterError.replyWithReason("a filter failed to process the response body: " + err.Error())
 	if errors.Is(err, errNoMemory) {
@@ -420,7 +463,8 @@ func (e *exchange) recordBodyFilterError(err error) {
 	t.cause, t.reason = r.Cause, r.Reason
 }
 
-// left notes that the client has gone before it had its answer.
+// recordDownstreamReset records that the client reset the request or
+// disconnected before the response was complete.
 func (e *exchange) recordDownstreamReset() {
 	e.env.Stats.DownstreamReset.Add(1)
 	k := clientDisconnected
@@ -431,7 +475,8 @@ func (e *exchange) recordDownstreamReset() {
 	e.recordOutcome(k.flag, k.details)
 }
 
-// note tells the record how the request has ended.
+// recordOutcome adds flag to the record, and sets the response code details
+// unless details is empty.
 func (e *exchange) recordOutcome(flag telemetry.Flag, details string) {
 	e.rec.Flags.Set(flag)
 	if details != "" {

@@ -10,10 +10,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 )
 
-// Every ending has details, and an error of ours has a cause for the log of failures.
+// TestEndReasonsHaveDetailsAndCause verifies that every end reason has response
+// code details, and that every error has a cause for the failure log.
 func TestEndReasonsHaveDetailsAndCause(t *testing.T) {
 	for k, r := range allEndReasons {
-		if r == retriableResponse { // the endpoint's answer says it all
+		if r == retriableResponse { // the upstream response is forwarded
 			continue
 		}
 		if r.details == "" || r.status >= 400 && r.cause == failures.Unknown && r != filterError ||
@@ -23,7 +24,8 @@ func TestEndReasonsHaveDetailsAndCause(t *testing.T) {
 	}
 }
 
-// What Envoy says of an attempt that was reset, before its answer and within it.
+// TestResetRepliesMatchEnvoy verifies the details and body for an attempt that
+// is reset before or during its response.
 func TestResetRepliesMatchEnvoy(t *testing.T) {
 	r := connectFailure.resetReply("delayed connect error: Connection refused", true)
 	if r.Status != 503 || r.Flag != telemetry.FlagUpstreamConnectionFailure ||
@@ -45,7 +47,8 @@ func TestResetRepliesMatchEnvoy(t *testing.T) {
 	}
 }
 
-// A cluster that drops a part of its requests on purpose serves the others.
+// TestDropOverloadDropsFraction verifies that a cluster that drops a fraction
+// of its requests serves the rest.
 func TestDropOverloadDropsFraction(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const requests = 300

@@ -12,7 +12,8 @@ import (
 	"testing/synctest"
 )
 
-// TestPlainGet is a GET as most are: its route has the retry policy that istiod gives to all, and its chain a log.
+// TestPlainGet runs a typical GET request, with istiod's default retry policy
+// and an access log.
 func TestPlainGet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -25,10 +26,12 @@ func TestPlainGet(t *testing.T) {
 	})
 }
 
-// Whoever reads how a GET passes opens few files of this package. They are those in which coverage shows it, without what runs at the start.
+// TestPlainGetTouchesFewFiles limits the number of files that a reader must
+// open to follow a GET through this package. It counts the files that
+// TestPlainGet covers, excluding package initialization.
 func TestPlainGetTouchesFewFiles(t *testing.T) {
 	const maxFiles = 10
-	coveredBlocks := func(test string) map[string]bool { // places, as "file:line.column,line.column"
+	coveredBlocks := func(test string) map[string]bool { // keys are "file:line.column,line.column"
 		profile := filepath.Join(t.TempDir(), "profile")
 		if out, err := exec.CommandContext(t.Context(), "go", "test", "-run", test, "-coverprofile", profile,
 			".").CombinedOutput(); err != nil {

@@ -12,7 +12,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
-// What one request has left must not be there for the next one that uses its memory: its claims are another client's.
+// TestReleaseClearsRequestData verifies that a pooled exchange does not leak
+// one client's claims, principal or headers to the next request.
 func TestReleaseClearsRequestData(t *testing.T) {
 	env := &Env{}
 	e := env.pool.get()
@@ -37,7 +38,8 @@ func TestReleaseClearsRequestData(t *testing.T) {
 	}
 }
 
-// A timer that fires when its request is over ends no other.
+// TestLateTimerSparesNextRequest verifies that a timer that fires after its
+// request has ended does not abort the next request.
 func TestLateTimerSparesNextRequest(t *testing.T) {
 	for name, begin := range map[string]func(d *deadlines){
 		"a timer": func(d *deadlines) { d.startTimer(time.Hour, maxStreamDuration).Stop() },
@@ -62,7 +64,8 @@ func TestLateTimerSparesNextRequest(t *testing.T) {
 	}
 }
 
-// All memory is known while it is there, and none is kept for being known.
+// TestPoolTracksExchangesWeakly verifies that the pool lists every live
+// exchange, and does not keep any from being garbage collected.
 func TestPoolTracksExchangesWeakly(t *testing.T) {
 	var x exchangePool
 	const n = 100
@@ -73,7 +76,7 @@ func TestPoolTracksExchangesWeakly(t *testing.T) {
 	if got := len(x.listLive()); got != n {
 		t.Errorf("%d of %d are known", got, n)
 	}
-	runtime.KeepAlive(held) // and no longer
+	runtime.KeepAlive(held) // collectable after this point
 	for end := time.Now().Add(10 * time.Second); len(x.listLive()) > 0; runtime.GC() {
 		if time.Now().After(end) {
 			t.Fatalf("%d are kept", len(x.listLive()))

@@ -6,17 +6,20 @@ import (
 	"testing"
 )
 
-// mayStay are the fields of an exchange that may have something in them when it waits for its next request.
+// retainedFields lists the fields of an exchange that may be non-zero while it
+// is in the pool.
 var retainedFields = []string{
-	// The same for all requests.
+	// These are the same for all requests.
 	".onReset", ".x.Callbacks", ".attempt.body.e", ".x.Request", ".x.Record", ".attempt.deadlines.generation",
-	// Each request sets these before it looks at them.
+	// Each request sets these before it reads them.
 	".noBody", ".head", ".grpc", ".answerEnds", ".loadNoted", ".small", ".attempt.body.none",
 	".attempt.deadlines.start", ".attempt.deadlines.moved",
 	".x.Claimed", ".x.IgnorePathParameters", ".answer.none", ".attempt.body.bodyFilterChain.none",
 }
 
-// wantClean wants nothing of a request to be left in its memory, which will be another client's. A new field is looked at without being named here.
+// checkExchangeCleared fails the test if e still holds data of its last
+// request, because the next request may belong to another client. It uses
+// reflection, so new fields are checked automatically.
 func checkExchangeCleared(t *testing.T, e *exchange) {
 	t.Helper()
 	var visit func(path string, v reflect.Value)
@@ -27,7 +30,7 @@ func checkExchangeCleared(t *testing.T, e *exchange) {
 			for i := range v.NumField() {
 				visit(path+"."+v.Type().Field(i).Name, v.Field(i))
 			}
-		case v.Kind() == reflect.Slice && v.Len() == 0: // room for the next one
+		case v.Kind() == reflect.Slice && v.Len() == 0: // spare capacity is allowed
 		case (path == ".recheckState" || path == ".answer") && !v.IsNil():
 			visit(path, v.Elem())
 		case !v.IsZero():

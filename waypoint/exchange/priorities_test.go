@@ -2,12 +2,14 @@ package exchange
 
 import "testing"
 
-// With update_frequency 2, which istiod sends for retryRemoteLocalities, each second attempt takes in which priorities have been tried.
+// TestPrioritiesUpdateEverySecondAttempt verifies that with update_frequency 2,
+// which istiod sends for retryRemoteLocalities, the excluded priorities are
+// updated after every second attempt.
 func TestPrioritiesUpdateEverySecondAttempt(t *testing.T) {
 	p := priorityTracker{updateFrequency: 2}
 	for i, step := range []struct {
-		skip     uint16 // what the attempt leaves out
-		priority uint32 // where it goes
+		skip     uint16 // priorities that the attempt excludes
+		priority uint32 // priority that the attempt uses
 	}{{0, 0}, {0, 0}, {1 << 0, 1}, {1 << 0, 2}, {1<<0 | 1<<1 | 1<<2, 0}} {
 		if got := p.nextExcluded(); got != step.skip {
 			t.Errorf("attempt %d leaves out %b, want %b", i, got, step.skip)
@@ -21,12 +23,14 @@ func TestPrioritiesUpdateEverySecondAttempt(t *testing.T) {
 	}
 }
 
-// With update_frequency 1 each attempt leaves out all before it. Priorities from 15 on count as one.
+// TestPrioritiesUpdateEveryAttempt verifies that with update_frequency 1, each
+// attempt excludes all priorities tried before. Priorities of 15 and above
+// count as one.
 func TestPrioritiesUpdateEveryAttempt(t *testing.T) {
 	p := priorityTracker{updateFrequency: 1}
 	for _, step := range []struct {
 		priority uint32
-		skip     uint16 // what the next attempt leaves out
+		skip     uint16 // excluded by the next attempt
 	}{{0, 1 << 0}, {20, 1<<0 | 1<<15}} {
 		if p.recordAttempt(step.priority); p.nextExcluded() != step.skip {
 			t.Errorf("after priority %d it leaves out %b, want %b", step.priority, p.nextExcluded(), step.skip)

@@ -14,17 +14,17 @@ import (
 // denied. This file applies the result:
 //
 //   - A denied request that has not been sent upstream gets a 403.
-//   - A denied WebSocket, or a denied request whose response has begun, is reset
-//     immediately.
-//   - Any other request that is not kept may complete. It is reset if it is still
-//     in flight after the drain time. It never receives a different response,
-//     because the upstream may already have acted on it.
+//   - A denied WebSocket, or a denied request whose response has begun, is
+//     reset immediately.
+//   - Any other request that is not kept may complete. It is reset if it is
+//     still in flight after the drain time. It never receives a different
+//     response, because the upstream may already have acted on it.
 
 // recheckState is the state of a request that only a recheck reads. It is
 // allocated separately to keep the exchange's hot fields in few cache lines.
 type recheckState struct {
 	chains     ChainResolver // nil if the request is never rechecked
-	sharedConn *filter.Conn  // the connection that exchange.own is a copy of
+	sharedConn *filter.Conn  // the original of exchange.connCopy
 	snapshots  recheck.Snapshots
 	// responding is set just before the headers of a response with a body are
 	// sent to the client.
@@ -50,8 +50,9 @@ func (env *Env) Recheck() {
 	}
 }
 
-// pin returns the generation and the chains of the request that is using e. The
-// chains are nil if no request with an upstream stream is using it.
+// pinRequest returns the generation and the chain resolver of the request that
+// is using e. The resolver is nil if no request with an upstream stream is
+// using e.
 func (e *exchange) pinRequest() (generation uint64, chains ChainResolver) {
 	d := &e.deadlines
 	d.mu.Lock()
@@ -59,12 +60,14 @@ func (e *exchange) pinRequest() (generation uint64, chains ChainResolver) {
 	if d.upstream == nil || e.chains == nil {
 		return 0, nil
 	}
-	d.hasTimers = true // The next request that uses e gets a new generation.
+	// The next request that uses e gets a new generation.
+	d.hasTimers = true
 	return d.generation, e.chains
 }
 
 // recheckBeforeAttempt applies a push that happened while the request had no
-// upstream stream. It returns the ending of a request that must not be sent.
+// upstream stream. It returns the end reason if the request must not be sent,
+// and nil otherwise.
 func (e *exchange) recheckBeforeAttempt(chain *compiled.Chain, tunnel recheck.Result) *endReason {
 	generation, _ := e.pinRequest()
 	e.recheck(generation, chain, tunnel, e.wasSent())
@@ -75,7 +78,7 @@ func (e *exchange) recheckBeforeAttempt(chain *compiled.Chain, tunnel recheck.Re
 func (e *exchange) wasSent() bool { return e.rec.UpstreamWireBytesSent > 0 }
 
 // recheck applies chain to the request with the given generation. tunnel is the
-// result for the tunnel that carries the request, and sent says whether the
+// result for the tunnel that carries the request, and sent is true if the
 // upstream may have received the request.
 func (e *exchange) recheck(generation uint64, chain *compiled.Chain, tunnel recheck.Result, sent bool) {
 	d := &e.deadlines
@@ -120,8 +123,8 @@ func (e *exchange) resultLocked(chain *compiled.Chain) recheck.Result {
 	return e.result
 }
 
-// noteWithdrawn records why a push ended the request. It returns the denial, or
-// nil if no policy denied the request.
+// recordConfigChange records why a push ended the request. It returns the
+// denial, or nil if no policy denied the request.
 func (e *exchange) recordConfigChange() *filter.Denial {
 	e.deadlines.mu.Lock()
 	denial := e.denial
@@ -137,7 +140,9 @@ func (e *exchange) recordConfigChange() *filter.Denial {
 	return denial
 }
 
-// withdraw ends a request that a push stopped before its response began.
+// abortForConfigChange ends a request that a push stopped before its response
+// began. A denied request that was never sent upstream gets a 403, and any
+// other request is reset.
 func (e *exchange) abortForConfigChange() {
 	if denial := e.recordConfigChange(); denial != nil && !e.wasSent() {
 		e.sendLocalReply(filter.Reply{

@@ -16,8 +16,8 @@ import (
 )
 
 // addFilter appends the test filter that spec describes to h and to its plan.
-// "policy NAME:VALUE" denies requests with that header, "limits" and "sleeps" are
-// passive, and all other filters are guards.
+// "policy NAME:VALUE" denies requests with that header, "limits" and "sleeps"
+// are passive, and all other filters are guards.
 func addFilter(h *compiled.HTTPManager, spec string) {
 	if h.RecheckPlan == nil {
 		h.RecheckPlan = new(recheck.Plan)
@@ -61,7 +61,7 @@ func (p headerPolicy) Reevaluate(x *filter.Exchange, stale bool) (*filter.Denial
 	}, true
 }
 
-// idleStream is a stream that records how it is reset.
+// A stubStream is a stream without data that records how it is reset.
 type stubStream struct {
 	message.Stream
 	version message.Version
@@ -82,8 +82,9 @@ func (s stubStream) Reset(code message.ResetCode) {
 	}
 }
 
-// Exchanges are pooled, so by the time a recheck reaches one it may hold another
-// request.
+// TestRecheckAffectsOnlyThePinnedRequest verifies that a recheck does not reset
+// the wrong request. Exchanges are pooled, so by the time a recheck reaches one
+// it may hold another request.
 func TestRecheckAffectsOnlyThePinnedRequest(t *testing.T) {
 	for _, c := range []struct {
 		name        string

@@ -17,9 +17,12 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 )
 
-// recordRequest begins the record with what the connection and the request's head say.
+// recordRequest initializes the record from the connection and the request
+// headers.
 func (e *exchange) recordRequest() {
-	r, conn := &e.rec, e.x.Conn // field by field: release has emptied the Record, and it is too large to be copied
+	// Assign the fields individually, because release has cleared the Record
+	// and it is too large to copy.
+	r, conn := &e.rec, e.x.Conn
 	r.Start = e.start
 	r.Protocol = telemetry.Protocol(e.downstream.Version().String())
 	r.GRPC = e.grpc
@@ -36,7 +39,8 @@ func (e *exchange) recordRequest() {
 	}
 }
 
-// noteAnswer notes when the endpoint's answer came and what its head took.
+// recordResponseHeaders records the size of the upstream response headers and
+// their arrival time, since. end is true if the response has no body.
 func (e *exchange) recordResponseHeaders(h *message.Head, since time.Duration, end bool) {
 	r := &e.rec
 	r.Timing.UpstreamFirstRx = telemetry.At(since)
@@ -48,7 +52,8 @@ func (e *exchange) recordResponseHeaders(h *message.Head, since time.Duration, e
 	r.UpstreamHeaderBytesReceived += head
 }
 
-// noteEnd notes that all of the endpoint's answer has come, with its trailers; nil: there are none.
+// recordResponseEnd records that the whole upstream response has arrived, along
+// with its trailers. trailer may be nil.
 func (e *exchange) recordResponseEnd(trailer *header.Fields) {
 	e.rec.Timing.UpstreamLastRx = telemetry.At(e.elapsed())
 	if trailer == nil {
@@ -61,14 +66,17 @@ func (e *exchange) recordResponseEnd(trailer *header.Fields) {
 	e.rec.UpstreamHeaderBytesReceived += namesAndValuesSize(trailer)
 }
 
-// noteGRPC notes the status of a gRPC answer, from its head or its trailers.
+// recordGRPCStatus records the status of a gRPC response from f, which holds
+// its headers or its trailers.
 func (e *exchange) recordGRPCStatus(f *header.Fields) {
 	if !e.rec.GRPC || !f.Has(header.GRPCStatus) {
 		return
 	}
 	status := f.Value(header.GRPCStatus)
 	if status == "" {
-		return // in the head of most answers; ParseUint would make an error each time
+		// This is common in response headers, and ParseUint would allocate an
+		// error each time.
+		return
 	}
 	code, err := strconv.ParseUint(status, 10, 30)
 	if err != nil {
@@ -79,7 +87,8 @@ func (e *exchange) recordGRPCStatus(f *header.Fields) {
 	e.rec.GRPCMessage = f.Value(header.GRPCMessage)
 }
 
-// finish completes the record and hands it to the filters that report, to the access logs and to the span.
+// finish completes the record and passes it to the Finisher filters, the access
+// logs, the route metrics, the tap and the span.
 func (e *exchange) finish() {
 	r := &e.rec
 	if e.body.detached != nil {
@@ -89,7 +98,9 @@ func (e *exchange) finish() {
 		e.recordDownstreamReset()
 	}
 	if !e.forwarding && (r.ResponseCode != 0 || e.hasClientAborted()) && e.chain.ConfigErr == nil {
-		// Answered by a filter, or given up before one did. Envoy has routed by then, so route, cluster and service are in its records of denied requests.
+		// A filter replied, or the client disconnected before the filters
+		// finished. Envoy has routed the request by then, so its records of
+		// denied requests include the route, cluster and service.
 		e.recordDestination(e.matchRoute())
 	}
 	duration := cmp.Or(e.responseDuration, time.Since(r.Start))
@@ -97,8 +108,10 @@ func (e *exchange) finish() {
 	if e.headersSent {
 		r.Timing.DownstreamLastTx = telemetry.At(duration)
 	}
-	if sent := e.requestDuration(); sent > 0 { // the client's body ends as the endpoint's does: it is passed on at once
-		if r.Timing.UpstreamFirstTx != 0 { // else there was nobody to send it to
+	// The body is forwarded immediately, so it ends at the same time downstream
+	// and upstream.
+	if sent := e.requestDuration(); sent > 0 {
+		if r.Timing.UpstreamFirstTx != 0 { // otherwise nothing was sent upstream
 			r.Timing.UpstreamLastTx = telemetry.At(sent)
 		}
 		if r.Timing.DownstreamLastRx == 0 {
@@ -116,7 +129,8 @@ func (e *exchange) finish() {
 	} else if diagnosis.IsAmbiguousStatus(r.ResponseCode) && r.FromApplication() {
 		e.env.FailureLog.NoteApplicationResponse(&diagnosis.Case{Record: r, Route: e.route, Cluster: e.cluster})
 	}
-	// All of them: a filter that reports (istio.stats) counts requests that an earlier filter has answered, too.
+	// Call every Finisher, because a filter such as istio.stats also counts
+	// requests that an earlier filter has ended.
 	for i := range e.http.Filters {
 		if f := e.http.Filters[i].Finisher; f != nil {
 			f.Finish(&e.x)
@@ -141,7 +155,8 @@ func (e *exchange) finish() {
 	}
 }
 
-// receivedSize is sentSize of a head that came: of its fields Envoy counts one byte of each line end only.
+// receivedHeaderSize is like sentHeaderSize, but for received headers. In their
+// header lines, Envoy counts only one byte of each CRLF.
 func receivedHeaderSize(h *message.Head, v message.Version) (all, fields uint64) {
 	all, fields = sentHeaderSize(h, v)
 	if v != message.HTTP2 {
@@ -153,8 +168,12 @@ func receivedHeaderSize(h *message.Head, v message.Version) (all, fields uint64)
 	return all, fields
 }
 
-// sentSize is what a head took on the wire, and what its fields did of it. In HTTP/2 it is names and values, pseudo-headers included:
-// HPACK makes that smaller, which Envoy counts for all but its decompressed sizes.
+// sentHeaderSize returns the wire size of h and the size of its header lines
+// alone.
+//
+// For HTTP/2, both are the total length of the names and values, including
+// pseudo-headers. HPACK makes the real size smaller, and Envoy reports that
+// smaller size except in its decompressed counts.
 func sentHeaderSize(h *message.Head, v message.Version) (all, fields uint64) {
 	if v == message.HTTP2 {
 		n := namesAndValuesSize(&h.Fields)
@@ -186,23 +205,27 @@ func sentHeaderSize(h *message.Head, v message.Version) (all, fields uint64) {
 	return fields + uint64(line), fields
 }
 
-// fieldSize is telemetry.HeaderSize for those who are asked at each request: it calls nobody back, and so allocates nothing.
+// namesAndValuesSize returns the total length of the names and values in f. It
+// is equivalent to [telemetry.HeaderSize], but uses no callback and so does not
+// allocate on the request path.
 func namesAndValuesSize(f *header.Fields) uint64 {
 	n := 0
 	for i := range f.All() {
 		l := f.At(i)
 		n += len(l.Name) + len(l.Value)
 	}
-	return uint64(n) //nolint:gosec // of lengths
+	return uint64(n) // n is a sum of lengths
 }
 
-// failed tells whether there is something to diagnose.
+// hasFailed reports whether the request ended with an error that must be
+// diagnosed.
 func (e *exchange) hasFailed() bool {
 	return e.cold != nil && e.cold.status != 0 || !e.responseComplete ||
 		e.rec.ResponseCode >= http.StatusInternalServerError || e.rec.GRPCStatus > 1
 }
 
-// metadata is what %METADATA(…)% and %DYNAMIC_METADATA(…)% see of an exchange.
+// logMetadata exposes an exchange's metadata to the %METADATA(...)% and
+// %DYNAMIC_METADATA(...)% log operators.
 type logMetadata exchange
 
 func (m *logMetadata) Lookup(source telemetry.MetadataSource, namespace string, path []string) *structpb.Value {
@@ -234,21 +257,24 @@ func (m *logMetadata) Lookup(source telemetry.MetadataSource, namespace string, 
 	return filter.Walk(s, path)
 }
 
-// Namespaces implements telemetry.MetadataNamespaces.
+// Namespaces implements [telemetry.MetadataNamespaces].
 func (m *logMetadata) Namespaces(yield func(string, *structpb.Struct) bool) {
 	m.x.Metadata.Namespaces(yield)
 }
 
-// joined is a head as telemetry sees it: several lines of one name are one value, as in Envoy's expressions and filters of logs.
+// joinedHeaders exposes headers to telemetry. It joins the values of a repeated
+// header, as Envoy does in expressions and access log filters.
 type joinedHeaders message.Head
 
 func (j *joinedHeaders) Get(name string) (string, bool) { return (*message.Head)(j).Joined(name) }
 
-// First implements telemetry.FirstLine.
+// First implements [telemetry.FirstLine].
 func (j *joinedHeaders) First(name string) (string, bool) { return (*message.Head)(j).Nth(name, 0) }
 
-// FindHeader is format.Options.Find for the heads that records of this package have: a name that is well known is looked up once and
-// not for each line of a log.
+// FindHeader implements format.Options.Find for the headers in this package's
+// records. It resolves a well-known name once, instead of for every log line,
+// and returns a function that gets the header's first value. It returns nil for
+// other names.
 func FindHeader(name string) func(telemetry.Headers) (string, bool) {
 	id := header.Lookup(name)
 	switch id {
@@ -263,7 +289,7 @@ func FindHeader(name string) func(telemetry.Headers) (string, bool) {
 	}
 }
 
-// Lines implements telemetry.HeaderLines: pseudo-headers first.
+// Lines implements [telemetry.HeaderLines]. It yields the pseudo-headers first.
 func (j *joinedHeaders) Lines(yield func(name, value string) bool) {
 	pseudo := [...][2]string{
 		{":authority", j.Authority}, {":path", j.Path}, {":method", j.Method}, {":scheme", j.Scheme}, {":status", ""},
@@ -279,22 +305,26 @@ func (j *joinedHeaders) Lines(yield func(name, value string) bool) {
 	j.Fields.Lines(yield)
 }
 
-// state is what %FILTER_STATE(…)% sees of an exchange.
+// logFilterState exposes an exchange's filter state to the %FILTER_STATE(...)%
+// log operator.
 type logFilterState exchange
 
 func (s *logFilterState) Plain(key string) (string, bool)     { return s.x.FilterState(key) }
 func (s *logFilterState) Field(string, string) (string, bool) { return "", false }
 
-// tracingHeaders say something of tracing in a request.
+// tracingHeaderSet contains the request headers that affect tracing.
 var tracingHeaderSet = header.NewIDSet(header.XEnvoyForceTrace, header.XClientTraceID, header.B3, header.XB3TraceID,
 	header.XB3SpanID,
 	header.XB3ParentSpanID, header.XB3Sampled, header.XB3Flags, header.Traceparent, header.Tracestate)
 
-// startSpan decides about the trace, writes the decision into the request id, and begins the span.
+// startSpan makes the sampling decision, encodes it in the request ID, and
+// starts the span.
 func (e *exchange) startSpan() {
 	t := e.http.Tracer
 	id := e.req.Fields.Value(header.XRequestID)
-	var incoming telemetry.Headers // nil: nothing about tracing. One look at the lines instead of one for each of ten names
+	// This stays nil if the request has no tracing headers, which saves ten
+	// separate lookups.
+	var incoming telemetry.Headers
 	if e.req.Fields.HasAny(tracingHeaderSet) {
 		incoming = (*traceCarrier)(&e.req)
 	}
@@ -306,14 +336,17 @@ func (e *exchange) startSpan() {
 	e.rec.TraceID, e.rec.SpanID = e.span.TraceID(), e.span.SpanID()
 	if e.span.Sampled() {
 		e.rec.Sampled = true
-		e.rec.Wanted |= telemetry.WantPolicyTime // but not WantReasons: at one request in a hundred they would cost 3 % of all
+		// WantReasons is omitted, because at 1% sampling it would add 3% to the
+		// total cost.
+		e.rec.Wanted |= telemetry.WantPolicyTime
 	}
 }
 
-// carrier is a request's head as the tracer writes to it.
+// traceCarrier lets the tracer read and write the tracing headers of a request.
 type traceCarrier message.Head
 
-// Get is the first line of that name, as it is Envoy's; a tracestate is one list, on however many lines.
+// Get returns the first value of the named header, as Envoy does. For
+// tracestate it joins all values, because they form one list.
 func (c *traceCarrier) Get(name string) (string, bool) {
 	if name == "tracestate" {
 		return (*joinedHeaders)(c).Get(name)

@@ -6,7 +6,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// What a request's head took on the wire: "GET / HTTP/1.1", "host: a", "b: c" and an empty line. Of each line end of a field Envoy counts one byte: 13 of 15.
+// TestReceivedHeaderSize verifies the sizes recorded for "GET / HTTP/1.1",
+// "host: a", "b: c" and an empty line. Envoy counts one byte of each header's
+// CRLF, so the header lines count as 13 bytes instead of 15.
 func TestReceivedHeaderSize(t *testing.T) {
 	h := &message.Head{Method: "GET", Path: "/", Authority: "a"}
 	h.Fields.Append("b", "c")

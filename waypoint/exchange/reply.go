@@ -11,9 +11,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// reply answers without an upstream, as Envoy's sendLocalReply: a gRPC request gets HTTP 200 with grpc-status and
-// grpc-message and no body, everybody else the status and a text/plain body. The answer runs through the response filters.
-// After the response's head has gone out it can only reset.
+// sendLocalReply sends the local reply r through the response filters to the
+// client, like Envoy's function of the same name. A gRPC request gets HTTP 200
+// with grpc-status and grpc-message and no body. Any other request gets the
+// status and a text/plain body. If response headers have already been sent, it
+// resets the stream instead.
 func (e *exchange) sendLocalReply(r filter.Reply) {
 	e.recordReply(&r)
 	if e.headersSent {
@@ -34,7 +36,8 @@ func (e *exchange) sendLocalReply(r filter.Reply) {
 	e.writeLocalReply(h, text, trailers)
 }
 
-// replyInstead answers with what a filter has put in the place of the answer that it saw. No filter sees it.
+// sendReplacementReply sends the local reply with which a response filter has
+// replaced the response. No filter sees this reply.
 func (e *exchange) sendReplacementReply() {
 	r := e.x.TakeReply()
 	e.recordReply(&r)
@@ -42,18 +45,21 @@ func (e *exchange) sendReplacementReply() {
 	e.writeLocalReply(h, []byte(body), nil)
 }
 
-// noteReply tells the record of an answer of our own.
+// recordReply stores the flag, the details and the failure cause of the local
+// reply r in the record.
 func (e *exchange) recordReply(r *filter.Reply) {
 	e.recordOutcome(r.Flag, r.Details)
 	e.recordReplyFailure(r)
 }
 
-// compose makes the head of an answer of our own, and its body.
+// buildLocalReply builds the headers of the local reply r in e.resp, and
+// returns them with the body.
 func (e *exchange) buildLocalReply(r *filter.Reply) (h *message.Head, body string) {
 	h = &e.resp
 	h.Reset()
 	h.Status = r.Status
-	// As in Envoy, a route has the last word on an answer that it gives itself, and a filter on its own.
+	// As in Envoy, a route's header rules are applied last to the route's own
+	// reply, but before the headers of a filter's reply.
 	fromRoute := e.forwarding && e.route != nil && e.route.Forward == nil
 	if !fromRoute {
 		e.addRouteHeaders(h)
@@ -66,7 +72,7 @@ func (e *exchange) buildLocalReply(r *filter.Reply) (h *message.Head, body strin
 	}
 	body = e.applyLocalReplyConfig(h, r)
 	if statusForbidsBody(r.Status) {
-		body = "" // whatever a route or a page is configured to say
+		body = "" // even if a route or mapper sets a body
 	}
 	if e.grpc {
 		code, ok := r.GRPCStatus.Code()
@@ -87,7 +93,7 @@ func (e *exchange) buildLocalReply(r *filter.Reply) (h *message.Head, body strin
 			h.Fields.AppendID(header.ContentType, "text/plain")
 		}
 	} else {
-		h.Fields.Del(header.ContentType) // a filter's; there is nothing that it would be the type of
+		h.Fields.Del(header.ContentType) // a filter may have set it; there is no body
 		if r.Status >= 200 && !statusForbidsBody(r.Status) && !e.head {
 			h.Fields.Set(header.ContentLength, "0")
 		}
@@ -98,13 +104,14 @@ func (e *exchange) buildLocalReply(r *filter.Reply) (h *message.Head, body strin
 	return h, body
 }
 
-// page makes of an answer what the configuration's error pages say, and returns its body.
+// applyLocalReplyConfig rewrites a local reply according to local_reply_config,
+// and returns its new body.
 func (e *exchange) applyLocalReplyConfig(h *message.Head, r *filter.Reply) string {
 	if e.http.LocalReplies == nil {
 		return r.Body
 	}
 	if !e.forwarding && e.isRoutable() {
-		e.recordDestination(e.matchRoute()) // a page may name route and cluster
+		e.recordDestination(e.matchRoute()) // a format may use the route and cluster
 	}
 	body := e.http.LocalReplies.Rewrite(h, r.Body, &e.rec)
 	if h.Status != r.Status {
@@ -113,7 +120,8 @@ func (e *exchange) applyLocalReplyConfig(h *message.Head, r *filter.Reply) strin
 	return body
 }
 
-// deliver sends an answer of our own.
+// writeLocalReply writes the headers, body and trailers of a local reply to the
+// client.
 func (e *exchange) writeLocalReply(h *message.Head, text []byte, trailers *header.Fields) {
 	e.env.Stats.LocalReplies.Add(1)
 	e.addStandardHeaders(h)
@@ -132,14 +140,18 @@ func (e *exchange) writeLocalReply(h *message.Head, text []byte, trailers *heade
 	}
 }
 
-// routeHeaders gives an answer of our own the headers that the request's route adds: to a refusal by a filter, too, which comes before the request is routed.
+// addRouteHeaders applies the response header rules of the request's route to a
+// local reply. This includes a filter's denial, for which it routes the request
+// first.
 func (e *exchange) addRouteHeaders(h *message.Head) {
 	r := e.route
 	if !e.forwarding {
 		if !e.isRoutable() || e.http.Routes == nil || !e.http.Routes.ChangesResponses {
 			return
 		}
-		if r = e.matchRoute(); r == nil || r.Forward == nil { // an answer that a route gives itself is not this one
+		// The rules of a redirect or direct response do not apply to a filter's
+		// reply.
+		if r = e.matchRoute(); r == nil || r.Forward == nil {
 			return
 		}
 	}
@@ -149,7 +161,9 @@ func (e *exchange) addRouteHeaders(h *message.Head) {
 	}
 }
 
-// ownBody shows an answer of our own to the filters, and returns what they leave of its body. false: one of them has failed.
+// filterLocalReply runs the response filters on a local reply, and returns the
+// resulting body and trailers. ok is false if a filter failed to process the
+// body.
 func (e *exchange) filterLocalReply(h *message.Head, body string) (text []byte, trailers *header.Fields, ok bool) {
 	if body != "" {
 		e.ensureCold().localReplyBody = body
@@ -158,7 +172,7 @@ func (e *exchange) filterLocalReply(h *message.Head, body string) (text []byte, 
 		return nil, nil, true
 	}
 	p := e.answer
-	if p == nil || e.ensureCold().localReplyBody != "" { // no filter has looked at the body
+	if p == nil || e.ensureCold().localReplyBody != "" { // no filter has accessed the body
 		return []byte(body), nil, true
 	}
 	if p.readErr == nil {
@@ -170,18 +184,21 @@ func (e *exchange) filterLocalReply(h *message.Head, body string) (text []byte, 
 	return p.buffered, p.trailer, p.readErr == nil
 }
 
-// bodiless tells whether answers of that status have no body (RFC 9110, 6.4.1).
+// statusForbidsBody reports whether responses with the given status must not
+// have a body (RFC 9110, 6.4.1).
 func statusForbidsBody(status int) bool {
 	return status == http.StatusNoContent || status == http.StatusNotModified
 }
 
-// lastOne is a stream of a connection that carries one exchange after the other; see h1.ServerStream.
+// An http1Stream is a stream whose connection carries one request at a time and
+// can be closed after the response; see [h1.ServerStream].
 type http1Stream interface {
 	CloseAfter()
 	HangUp()
 }
 
-// refuse answers that the configuration holds something that may not be passed over.
+// failClosed rejects the request with a 500 because its configuration is
+// unsupported and cannot safely be ignored. err describes the configuration.
 func (e *exchange) failClosed(err error) {
 	e.env.Stats.Refused.Add(1)
 	e.sendLocalReply(unsupportedConfig.replyWithReason(err.Error()))

@@ -17,24 +17,29 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
-// prepare makes the head what filters, routes and the backend see; false: the request has been answered.
+// prepareRequest validates, normalizes and sanitizes the request headers before
+// filters and routes see them. It returns false if it has rejected the request.
 func (e *exchange) prepareRequest() bool {
 	if !e.checkTarget() || (e.http.RejectUnderscores || e.http.DropUnderscores) && !e.checkUnderscores() ||
 		!e.normalizePath() {
 		return false
 	}
 	e.sanitizeHeaders()
-	if !e.resolveClientAddress() || !e.checkUpgrade() { // may route the request, so not before path and headers are what policy will see
+	// checkUpgrade may route the request, so the path and headers must already
+	// be in the form that policies see.
+	if !e.resolveClientAddress() || !e.checkUpgrade() {
 		return false
 	}
-	if !e.http.Proxy100Continue { // istiod sets it, and leaves the answer to the backend
+	// istiod sets this, which leaves the 100 response to the backend.
+	if !e.http.Proxy100Continue {
 		e.sendContinue()
 	}
 	e.assignRequestID()
 	return true
 }
 
-// sendContinue asks a client that waits for it for the body. The backend is then not asked whether it wants one.
+// sendContinue sends 100 Continue if the client expects it. It removes the
+// Expect header, so that the backend does not send a second one.
 func (e *exchange) sendContinue() {
 	h := &e.req
 	if !strings.EqualFold(h.Fields.Value(header.Expect), "100-continue") {
@@ -43,11 +48,13 @@ func (e *exchange) sendContinue() {
 	h.Fields.Del(header.Expect)
 	interim := message.Head{Status: http.StatusContinue}
 	if e.writeHead(&interim, false) == nil {
-		_ = e.downstream.Flush() // a client that has gone shows when its body is read
+		_ = e.downstream.Flush() // errors surface when the body is read
 	}
 }
 
-// normaliseHost takes off the authority what the manager says: a dot at the end of the name, and the port. CONNECT keeps its port, which says where to.
+// normalizeHost strips a trailing dot and the port from the authority, if the
+// connection manager is configured to. A CONNECT request is left unchanged,
+// because its port is part of the destination.
 func (e *exchange) normalizeHost() {
 	h := &e.req
 	if !e.http.StripAnyPort && !e.http.StripMatchingPort && !e.http.StripHostDot || h.Method == http.MethodConnect {
@@ -68,7 +75,8 @@ func (e *exchange) normalizeHost() {
 	}
 }
 
-// checkTarget refuses what has no authority, or a path that is not one.
+// checkTarget normalizes the authority and validates the authority and path. It
+// returns false if it has rejected the request.
 func (e *exchange) checkTarget() bool {
 	h := &e.req
 	e.normalizeHost()
@@ -76,12 +84,13 @@ func (e *exchange) checkTarget() bool {
 	case h.Authority == "":
 		e.sendLocalReply(missingHost.reply())
 	case h.Method == http.MethodConnect:
-		return true // where it leads is for dispatch to say
-	case !h1.ValidAuthority(h.Authority): // HTTP/1.1 has refused it already; HTTP/2 knows no such rule
+		return true // the internal listener checks the target
+	case !h1.ValidAuthority(h.Authority):
+		// The HTTP/1.1 codec already checks this, but HTTP/2 has no such rule.
 		e.sendLocalReply(badAuthority.reply())
 	case h.Path == "":
 		e.sendLocalReply(missingPath.reply())
-	case h.Path[0] != '/': // OPTIONS * is among them, as in Envoy
+	case h.Path[0] != '/': // includes OPTIONS *, as in Envoy
 		e.sendLocalReply(relativePath.reply())
 	default:
 		return true
@@ -89,7 +98,8 @@ func (e *exchange) checkTarget() bool {
 	return false
 }
 
-// checkUpgrade lets through the protocols that the manager lists; CONNECT counts as one.
+// checkUpgrade rejects an upgrade that neither the connection manager nor the
+// route allows, and then returns false. CONNECT counts as an upgrade.
 func (e *exchange) checkUpgrade() bool {
 	token := e.req.Upgrade
 	if e.req.Method == http.MethodConnect {
@@ -110,7 +120,8 @@ func (e *exchange) checkUpgrade() bool {
 	return false
 }
 
-// upgradeDenied tells whether the route forbids an upgrade that the manager allows.
+// routeForbidsUpgrade reports whether the route f disables the requested
+// upgrade, which overrides the connection manager.
 func (e *exchange) routeForbidsUpgrade(f *route.Forward) bool {
 	if e.req.Upgrade == "" {
 		return false
@@ -119,7 +130,9 @@ func (e *exchange) routeForbidsUpgrade(f *route.Forward) bool {
 	return listed && !allowed
 }
 
-// normalisePath strips the fragment, which policy and backend could read differently, and normalises as the manager says.
+// normalizePath strips the URL fragment, which policies and the backend could
+// interpret differently, and applies the connection manager's path
+// normalization. It returns false if it has rejected or redirected the request.
 func (e *exchange) normalizePath() bool {
 	h := &e.req
 	if h.Path == "" {
@@ -145,11 +158,18 @@ func (e *exchange) normalizePath() bool {
 	return true
 }
 
-// dropped are headers that only a proxy in front of us could set, and no client is one.
+// internalHeaders are removed from every request, because only a trusted proxy
+// may set them and no client is one.
 //
-// Those of the first group a backend takes for a proxy's word. Envoy passes a client's on when use_remote_address is false; ours drops
-// them. Those of the second tell the router about timeouts, retries and tracing. Envoy drops them from requests that are not internal,
-// and without internal_address_config none is: a client can't make the waypoint try again, wait longer or trace.
+// The first group (peer metadata through x-envoy-decorator-operation) consists
+// of headers that a backend trusts to be from a proxy. Envoy forwards a
+// client's values when use_remote_address is false, but this proxy removes
+// them.
+//
+// The second group controls timeouts, retries and tracing. Envoy removes these
+// headers from requests that are not internal, and without
+// internal_address_config no request is. A client therefore cannot make the
+// waypoint retry, wait longer or trace.
 var internalHeaders = header.NewIDSet(
 	header.XEnvoyPeerMetadata, header.XEnvoyPeerMetadataID,
 	header.XEnvoyOriginalPath, header.XEnvoyOriginalHost, header.XEnvoyAttemptCount, header.XEnvoyInternal,
@@ -159,17 +179,21 @@ var internalHeaders = header.NewIDSet(
 	header.XEnvoyUpstreamRqPerTryTimeoutMs, header.XEnvoyForceTrace,
 )
 
-// droppedNames are the rest of the second group, which nothing here reads.
+// internalHeaderNames are further router control headers that are removed from
+// every request. They have no [header.ID], because the proxy never reads them.
 var internalHeaderNames = [...]string{
 	"x-envoy-retriable-header-names", "x-envoy-retriable-status-codes", "x-envoy-hedge-on-per-try-timeout",
 	"x-envoy-ip-tags",
 	"x-envoy-original-url", "x-envoy-upstream-alt-stat-name", "x-envoy-upstream-rq-timeout-alt-response",
 }
 
-// droppedAtEdge say which service asks; with use_remote_address none of the mesh does.
+// meshOnlyHeaderNames are headers that identify the calling service. They are
+// removed if use_remote_address is set, because the client is then outside the
+// mesh.
 var meshOnlyHeaderNames = [...]string{"x-envoy-downstream-service-cluster", "x-envoy-downstream-service-node"}
 
-// sanitise drops what a client may not say, and adds what the backend may expect.
+// sanitizeHeaders removes the headers that a client must not set, and sets
+// x-forwarded-proto, x-forwarded-port and the scheme.
 func (e *exchange) sanitizeHeaders() {
 	h := &e.req
 	if e.http.Tracer != nil && h.Fields.Has(header.XEnvoyDecoratorOperation) {
@@ -191,10 +215,13 @@ func (e *exchange) sanitizeHeaders() {
 	if e.x.Conn.TLS {
 		scheme = "https"
 	}
-	atEdge := e.http.UseRemoteAddress && e.http.XFFTrustedHops == 0 // nobody in front of us is believed
+	// No downstream proxy is trusted.
+	atEdge := e.http.UseRemoteAddress && e.http.XFFTrustedHops == 0
 	if !h.Fields.Has(header.XForwardedProto) || atEdge {
 		h.Fields.Set(header.XForwardedProto, scheme)
-	} else if h.Scheme == "" { // a gateway that took off the TLS says so, and a redirect has to lead back to it
+	} else if h.Scheme == "" {
+		// A gateway that terminated TLS reports the original scheme, which
+		// redirects must use.
 		switch forwarded := h.Fields.Value(header.XForwardedProto); {
 		case strings.EqualFold(forwarded, "https"):
 			scheme = "https"
@@ -209,22 +236,27 @@ func (e *exchange) sanitizeHeaders() {
 	}
 }
 
-// keepsClientCert tells whether x-forwarded-client-cert of the client is passed on. Envoy forwards it only on connections
-// with mutual TLS, unless ALWAYS_FORWARD_ONLY; a tunnel's inside has no TLS of its own. APPEND_FORWARD and SANITIZE_SET, which
-// istiod sets on the HBONE port, concern CONNECT requests only, and those end here.
+// keepsClientCert reports whether the client's x-forwarded-client-cert header
+// is forwarded. Unless the mode is ALWAYS_FORWARD_ONLY, Envoy forwards it only
+// on mutual TLS connections, and a tunneled connection does not itself use TLS.
+// istiod sets APPEND_FORWARD or SANITIZE_SET on the HBONE port, but they affect
+// only CONNECT requests, which are not forwarded.
 func (e *exchange) keepsClientCert() bool {
 	mode := e.http.ClientCert
 	return mode == hcmv3.HttpConnectionManager_ALWAYS_FORWARD_ONLY ||
 		mode == hcmv3.HttpConnectionManager_FORWARD_ONLY && e.x.Conn.TLS
 }
 
-// identify gives the request its id and begins its span.
+// assignRequestID sets x-request-id if necessary, stores it in the record, and
+// starts the request's span.
 func (e *exchange) assignRequestID() {
 	h := &e.req
 	if h.Method == http.MethodConnect && h.Upgrade == "" && e.http.Tracer == nil {
-		return // the CONNECT ends here: nobody would see an id
+		// The CONNECT request is not forwarded, so an ID would be unused.
+		return
 	}
-	replace := e.http.UseRemoteAddress && !e.http.PreserveRequestID // whoever asks is outside of the mesh
+	// The client is outside the mesh.
+	replace := e.http.UseRemoteAddress && !e.http.PreserveRequestID
 	if e.http.GenerateRequestID && (replace || h.Fields.Value(header.XRequestID) == "") {
 		h.Fields.Set(header.XRequestID, e.env.NewRequestID())
 	}
@@ -234,18 +266,20 @@ func (e *exchange) assignRequestID() {
 	e.rec.RequestID = h.Fields.Value(header.XRequestID)
 }
 
-// findClient sets Record.DownstreamRemote, the client address that policies,
-// logs, rate limits and hashing use. It returns false if it has rejected the
-// request. As in Envoy, the address depends on the connection manager:
+// resolveClientAddress sets Record.DownstreamRemote, the client address that
+// policies, logs, rate limits and hashing use. It returns false if it has
+// rejected the request. As in Envoy, the address depends on the connection
+// manager:
 //
-//   - By default, it is the last entry of X-Forwarded-For, or one further to the
-//     left for each trusted hop. The header is forwarded unchanged.
+//   - By default, it is the last entry of X-Forwarded-For, or one further to
+//     the left for each trusted hop. The header is forwarded unchanged.
 //   - With use_remote_address, the peer counts as the last entry.
 //   - With original_ip_detection_extensions, see detectClient.
 //
 // If there is no such address, the client is the peer. For a CONNECT request it
-// always is, because ipBlocks match that address. If [Env.Gateways] is set, the
-// headers of other peers are not trusted, although DENY policies still see them.
+// always is, because ipBlocks match that address. If [Env.TrustedGateways] is
+// set, the headers of other peers are not trusted, although DENY policies still
+// see them.
 func (e *exchange) resolveClientAddress() bool {
 	if e.req.Method == http.MethodConnect {
 		return true
@@ -256,7 +290,7 @@ func (e *exchange) resolveClientAddress() bool {
 		fields.Del(header.XEnvoyExternalAddress)
 	}
 	if e.http.UseRemoteAddress {
-		hops-- // the peer is the last of them
+		hops-- // the peer counts as the last hop
 	}
 	client, ok := addressFromXFF(fields, hops)
 	if len(e.http.AddressDetectors) > 0 {
@@ -280,7 +314,8 @@ func (e *exchange) resolveClientAddress() bool {
 	return true
 }
 
-// tellClient tells the backend who the client is, as a proxy at the edge of a mesh does.
+// setForwardedHeaders passes the client's address to the backend in
+// x-forwarded-for and x-envoy-external-address, as an edge proxy does.
 func (e *exchange) setForwardedHeaders() {
 	fields := &e.req.Fields
 	if !e.http.SkipXFFAppend {
@@ -295,8 +330,9 @@ func (e *exchange) setForwardedHeaders() {
 	}
 }
 
-// forwardedFor is the address in x-forwarded-for that has so many others behind it. Several lines are one list. As in Envoy, an address with
-// a port or in brackets is none.
+// addressFromXFF returns the address in x-forwarded-for that precedes the last
+// skip entries. Repeated headers form one list. As in Envoy, an entry with a
+// port or in brackets is invalid.
 func addressFromXFF(fields *header.Fields, skip int) (netip.Addr, bool) {
 	if skip < 0 || !fields.Has(header.XForwardedFor) {
 		return netip.Addr{}, false

@@ -12,7 +12,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A client without keep-alive resets its tunnel when it has counted the last byte: its request was not cut short (flag DC).
+// TestDisconnectAfterLastByteIsComplete verifies that a response counts as
+// complete, without the DC flag, if the client resets its tunnel after the last
+// byte. Clients without keep-alive do that.
 func TestDisconnectAfterLastByteIsComplete(t *testing.T) {
 	for _, c := range []struct {
 		name, length string
@@ -39,7 +41,8 @@ func TestDisconnectAfterLastByteIsComplete(t *testing.T) {
 	}
 }
 
-// answering is an endpoint's stream that has its body in pieces, of which the last is there when the one before has been taken.
+// A chunkedResponseStream is an upstream stream that returns its body in
+// chunks. Each chunk becomes available when the previous one has been read.
 type chunkedResponseStream struct {
 	message.Stream
 	chunks []string
@@ -63,7 +66,8 @@ func (a *chunkedResponseStream) Read(p []byte) (int, error) {
 
 func (a *chunkedResponseStream) Trailer() *header.Fields { return nil }
 
-// slowly is a client that takes its time.
+// A slowClientStream is a downstream stream on which each Write blocks for a
+// fixed time.
 type slowClientStream struct {
 	message.Stream
 	writeDelay time.Duration
@@ -77,8 +81,10 @@ func (s *slowClientStream) Write(p []byte) (int, error) {
 func (s *slowClientStream) Flush() error                    { return nil }
 func (s *slowClientStream) CloseWrite(*header.Fields) error { return nil }
 
-// The record says when the endpoint's last byte came, though the steps of a request share readings of the clock: a slow client is waited
-// for between two pieces, and not when all was there before.
+// TestLastByteTimeIsRecorded verifies that the record has the arrival time of
+// the last upstream byte, although the steps of a request share clock readings.
+// The time includes waiting for a slow client between chunks, but not if the
+// whole body had already arrived.
 func TestLastByteTimeIsRecorded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, c := range []struct {
@@ -97,7 +103,9 @@ func TestLastByteTimeIsRecorded(t *testing.T) {
 	})
 }
 
-// socketed is an answer of HTTP/1.1 on a socket: it may be asked for blocks and has none, and does not know how much has come.
+// A socketResponseStream simulates an HTTP/1.1 response on a plain socket. Its
+// ReadBlock never returns a block, and its Buffered never reports waiting
+// bytes.
 type socketResponseStream struct {
 	stubStream
 	remaining, reads int
@@ -117,7 +125,9 @@ func (s *socketResponseStream) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// Each read of a socket is a system call, so a long answer is not read through the small buffer in which a quiet one is waited for.
+// TestLargeSocketResponseUsesLargeReads verifies that a large response is not
+// read through the small buffer meant for idle streams, because each read from
+// a socket is a system call.
 func TestLargeSocketResponseUsesLargeReads(t *testing.T) {
 	const size = 1 << 20
 	e, up := &exchange{http: &compiled.HTTPManager{}, downstream: &slowClientStream{}},

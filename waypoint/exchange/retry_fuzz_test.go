@@ -8,8 +8,9 @@ import (
 	"time"
 )
 
-// FuzzGRPCTimeout: grpc-timeout is the client's. What is not of the form that gRPC gives it is none, and no value becomes less than it
-// says.
+// FuzzGRPCTimeout verifies that parseGRPCTimeout accepts exactly the syntax
+// that gRPC defines, and saturates instead of overflowing. The header is
+// controlled by the client.
 func FuzzGRPCTimeout(f *testing.F) {
 	for _, s := range []string{"1S", "99999999H", "0n", "10", "+5S", "123456789S", "1s", "-1S", ""} {
 		f.Add(s)

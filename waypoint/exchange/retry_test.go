@@ -12,7 +12,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
-// istiod's default policy: connect-failure,refused-stream,unavailable,cancelled,retriable-status-codes, without codes.
+// istiodDefaultRetryOn is the retry_on value of istiod's default retry policy,
+// which lists no status codes.
 const istiodDefaultRetryOn = "connect-failure,refused-stream,unavailable,cancelled,retriable-status-codes"
 
 func TestRetryOnMatchesResets(t *testing.T) {
@@ -33,7 +34,9 @@ func TestRetryOnMatchesResets(t *testing.T) {
 	}
 }
 
-// Without any policy only what no endpoint can have acted on is sent again, and once.
+// TestResendOnceWithoutRetryPolicy verifies that without a retry policy, a
+// request is sent again only if it was never sent, or if it is idempotent and
+// hit a stale connection. It is sent again only once.
 func TestResendOnceWithoutRetryPolicy(t *testing.T) {
 	for _, c := range []struct {
 		name, method string
@@ -182,7 +185,9 @@ func TestEffectiveTimeouts(t *testing.T) {
 	}
 }
 
-// For gRPC the caller's timeout takes the place of the route's. One that is missing, or none at all, is the longest that the route allows.
+// TestGRPCTimeoutIsCappedByRoute verifies that grpc-timeout replaces the
+// route's timeout. If the header is missing, invalid or zero, the route's
+// maximum applies.
 func TestGRPCTimeoutIsCappedByRoute(t *testing.T) {
 	for _, c := range []struct {
 		header           string
@@ -203,7 +208,8 @@ func TestGRPCTimeoutIsCappedByRoute(t *testing.T) {
 	}
 }
 
-// A header's timeout has 31 bits, and its number of retries 32. What is greater is passed over.
+// TestOversizedHeaderValuesAreIgnored verifies that a timeout header above 31
+// bits and a retry count above 32 bits are ignored.
 func TestOversizedHeaderValuesAreIgnored(t *testing.T) {
 	for text, want := range map[string]time.Duration{"2147483647": math.MaxInt32 * time.Millisecond, "2147483648": 0} {
 		e := &exchange{}
@@ -223,7 +229,8 @@ func TestOversizedHeaderValuesAreIgnored(t *testing.T) {
 	}
 }
 
-// The client may ask for retries, and how many; the headers end here.
+// TestRetryHeadersAreAppliedAndRemoved verifies that x-envoy-retry-on and
+// x-envoy-max-retries configure retries and are not forwarded.
 func TestRetryHeadersAreAppliedAndRemoved(t *testing.T) {
 	e := &exchange{}
 	e.req.Fields.Append("x-envoy-retry-on", "5xx")
@@ -238,7 +245,8 @@ func TestRetryHeadersAreAppliedAndRemoved(t *testing.T) {
 	}
 }
 
-// The pause before another attempt is anything below a limit that doubles, up to the policy's.
+// TestRetryBackoffDoublesUpToMax verifies that the backoff is a random time
+// below a limit that doubles with each attempt, up to the policy's maximum.
 func TestRetryBackoffDoublesUpToMax(t *testing.T) {
 	s := &retryState{policy: &defaultRetryPolicy}
 	for attempt, limit := range map[uint32]time.Duration{
@@ -255,7 +263,9 @@ func TestRetryBackoffDoublesUpToMax(t *testing.T) {
 	}
 }
 
-// Headers ask for one retry at least, and say how many only where there is something to retry for.
+// TestRetryCountFromHeaders verifies that a retry-on header enables at least
+// one retry, and that x-envoy-max-retries applies only if there is a retry
+// condition.
 func TestRetryCountFromHeaders(t *testing.T) {
 	for _, c := range []struct {
 		policy  *route.RetryPolicy
@@ -276,7 +286,8 @@ func TestRetryCountFromHeaders(t *testing.T) {
 	}
 }
 
-// A request that could not be written is only given up when the endpoint is known to have nothing of it.
+// TestClassifySendError verifies that a write error fails the attempt only if
+// the endpoint is known to have received nothing.
 func TestClassifySendError(t *testing.T) {
 	for _, c := range []struct {
 		err           error

@@ -1,7 +1,7 @@
 package exchange
 
-// retryLimit returns the size of the largest request body that is kept
-// for another attempt. As in Envoy, it is the request's buffer limit. Without a
+// retryLimit returns the size of the largest request body that is kept for
+// another attempt. As in Envoy, it is the request's buffer limit. Without a
 // retry policy, only a stale connection causes another attempt, which does not
 // justify a large buffer.
 func (b *requestBody) retryLimit() int {
@@ -11,9 +11,10 @@ func (b *requestBody) retryLimit() int {
 	return b.e.x.BodyLimit()
 }
 
-// reserveForRetry makes room to keep size bytes of the body, and reports whether
-// the memory budget allows it. Retries are optional, but a filter that gets no
-// memory fails its request, so retries leave half of the budget to filters.
+// reserveForRetry grows the buffer to hold size bytes of the body, and reports
+// whether the memory budget allows it. Retries are optional, but a filter that
+// gets no memory fails its request, so retries leave half of the budget to
+// filters.
 func (b *requestBody) reserveForRetry(size int) bool {
 	if size <= replayLimit || size <= cap(b.buffered) && b.reservedBytes > 0 {
 		return true
@@ -31,7 +32,7 @@ func (b *requestBody) reserveForRetry(size int) bool {
 	return true
 }
 
-// discard drops the part of the body that was kept, which rules out a retry.
+// discardBuffer drops the buffered part of the body, which rules out a retry.
 func (b *requestBody) discardBuffer() {
 	b.discarded, b.buffered = true, b.buffered[:0]
 	if cap(b.buffered) > replayLimit {
@@ -40,8 +41,9 @@ func (b *requestBody) discardBuffer() {
 	b.releaseBudget(b.e.env.Budget)
 }
 
-// endRetries frees the retry buffer when the response begins, because the
-// response may stream for a long time. It applies only to a pumped body.
+// releaseRetryBuffer frees the retry buffer when the response begins, because
+// the response may stream for a long time. It applies only to a body that the
+// pump forwards.
 func (b *requestBody) releaseRetryBuffer() {
 	switch {
 	case b.isPumping():

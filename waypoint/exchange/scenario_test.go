@@ -42,28 +42,35 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the expected lines of testdata/*.txt")
 
-// TestScenarios plays testdata/*.txt. Each section that begins with "#" is a connection of a client's, over HTTP/1.1, to a cluster of one endpoint:
+// TestScenarios runs the scripts in testdata/*.txt. Each section that starts
+// with "#" describes one HTTP/1.1 client connection to a cluster with one
+// endpoint:
 //
-//	route JSON               fields of the route's action
-//	answers JSON             fields of the route in the place of an action
-//	host JSON                fields of the virtual host
-//	chain NAME [VALUE]       a setting of the connection manager: see settings
-//	cluster NAME [VALUE]     one of the endpoint's cluster: likewise
-//	filter NAME [VALUE]      a filter of the chain: see filters
-//	shows NAME …             further headers that lines with "<" have
+//	route JSON            fields of the route's action
+//	answers JSON          fields of the route, instead of an action
+//	host JSON             fields of the virtual host
+//	chain NAME [VALUE]    a connection manager setting; see scenarioSettings
+//	cluster NAME [VALUE]  a cluster setting; see scenarioSettings
+//	filter NAME [VALUE]   a filter of the chain; see simpleFilters
+//	shows NAME …          additional headers to print in "<" lines
 //	> METHOD PATH [NAME:VALUE …] [BODY]
-//	                         a request; a body that ends with "…" is announced, and its end never comes; one of many characters is written x*70000
-//	endpoint WHAT            what the endpoint does with the next attempt: see serve
-//	copy WHAT                what the endpoint of cluster "m" does, to which routes may send copies
+//	                      a request; a body that ends with "…" is never
+//	                      completed, and x*70000 repeats a character
+//	endpoint ACTION       the endpoint's action for the next attempt;
+//	                      see serveEndpoint
+//	copy ACTION           the action of the endpoint of mirror cluster "m"
 //	< STATUS [NAME:VALUE …] [BODY]
-//	                         what the client gets; of headers the body's length, and what is named
-//	= CODE FLAGS DETAILS     what a log has of it, with the number of attempts
-//	~ METHOD PATH HOST BODY  what cluster "m" has got
+//	                      the response, with content-length and the shown headers
+//	= CODE FLAGS DETAILS  the log entry, with the number of attempts
+//	~ METHOD PATH HOST BODY
+//	                      the request that cluster "m" received
 //
-// Lines with "<", "=" and "~" are written by -update. Time passes at once.
+// The -update flag rewrites the lines that start with "<", "=" and "~". Time is
+// simulated.
 func TestScenarios(t *testing.T) { runScriptFiles(t, "testdata/*.txt", runScenario) }
 
-// playAll wants each section of some files to come out as it is written.
+// runScriptFiles calls play for each section of the files that match pattern,
+// and verifies that the output equals the section.
 func runScriptFiles(t *testing.T, pattern string, play func(*testing.T, string) string) {
 	files, err := filepath.Glob(pattern)
 	if err != nil || len(files) == 0 {
@@ -94,7 +101,7 @@ func runScriptFiles(t *testing.T, pattern string, play func(*testing.T, string) 
 	}
 }
 
-// play returns a section with the lines that came out.
+// runScenario runs one section, and returns it with the actual result lines.
 func runScenario(t *testing.T, section string) string {
 	w := newTestEnv(t)
 	var out strings.Builder
@@ -125,7 +132,8 @@ func runScenario(t *testing.T, section string) string {
 	return out.String()
 }
 
-// configure takes a line about the configuration; false: it is about something else.
+// configure applies one configuration line of a script. It returns false if
+// word is not a configuration keyword.
 func (w *testEnv) configure(word, rest string) bool {
 	bare := strings.TrimSuffix(strings.TrimPrefix(rest, "{"), "}")
 	switch word {
@@ -156,30 +164,32 @@ func filterNamed(words string) compiled.Filter {
 	return compiled.NewFilter(filterFactories[name](value))
 }
 
-// compile makes the route that configure was told of.
+// compileConfiguredRoute compiles the route and virtual host that configure has
+// collected.
 func (w *testEnv) compileConfiguredRoute() {
 	w.compileRoute(cmp.Or(w.routeJSON, `"route":{"cluster":"c"`+w.actionJSON+`}`), w.virtualHostJSON)
 }
 
-// world is what is around a connection: its chain, an endpoint and a log.
+// A testEnv provides the filter chain, the endpoint and the access log for a
+// test connection.
 type testEnv struct {
 	t               *testing.T
 	http            *compiled.HTTPManager
 	cluster         *compiled.Cluster
-	shownHeaders    []string // headers of answers
+	shownHeaders    []string // response headers to print
 	budget          *h2.Budget
-	chain           compiled.Chain // of http
-	http2           bool           // is what the client speaks
-	onHBONEPort     bool           // it speaks to the HBONE port, and not in a tunnel
-	memoryExhausted bool           // there is no memory for another request
-	tls             bool           // its connection is TLS itself
+	chain           compiled.Chain // wraps http
+	http2           bool           // the client uses HTTP/2
+	onHBONEPort     bool           // the client does not use a tunnel
+	memoryExhausted bool           // no memory for another request
+	tls             bool           // the connection itself uses TLS
 
-	actionJSON, routeJSON, virtualHostJSON string // of the route, in JSON
+	actionJSON, routeJSON, virtualHostJSON string // parts of the route configuration
 
 	connections    sync.WaitGroup
 	mu             sync.Mutex
-	endpointScript []string // by the endpoint
-	mirrorScript   []string // likewise, of cluster "m"
+	endpointScript []string // remaining actions of the endpoint
+	mirrorScript   []string // remaining actions of cluster "m"
 	logLines       []string
 	mirroredLines  []string
 }
@@ -202,10 +212,11 @@ func newTestEnv(t *testing.T) *testEnv {
 	return w
 }
 
-// many is no limit.
+// unlimited is a circuit breaker limit that tests never reach.
 const unlimited = 1 << 30
 
-// begin compiles the route, and the virtual host that it is in.
+// compileRoute compiles a virtual host with one route. action and host are JSON
+// fields of the route and the virtual host.
 func (w *testEnv) compileRoute(action, host string) {
 	rc := &routev3.RouteConfiguration{}
 	if !strings.HasPrefix(action, `"match"`) {
@@ -233,7 +244,7 @@ func (w *testEnv) Log(r *telemetry.Record) {
 		r.ResponseCode, r.Flags, r.ResponseCodeDetails, r.Attempts, r.BytesReceived, r.BytesSent))
 }
 
-// next is what is to be done next, of a list.
+// popAction removes and returns the first action of script.
 func (w *testEnv) popAction(script *[]string) string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -245,7 +256,7 @@ func (w *testEnv) popAction(script *[]string) string {
 	return do
 }
 
-// DialContext connects to the endpoint.
+// DialContext connects to the scripted endpoint at address.
 func (w *testEnv) DialContext(ctx context.Context, _, address string) (net.Conn, error) {
 	script := &w.endpointScript
 	if address == mirrorAddress {
@@ -271,7 +282,8 @@ func (w *testEnv) DialContext(ctx context.Context, _, address string) (net.Conn,
 	return local, nil
 }
 
-// serve is the endpoint: what it does with each request is one of these.
+// serveEndpoint reads requests from c and handles each with the next action of
+// script.
 func (w *testEnv) serveEndpoint(c net.Conn, script *[]string) {
 	defer func() { _ = c.Close() }()
 	in := bufio.NewReader(c)
@@ -294,7 +306,7 @@ func (w *testEnv) serveEndpoint(c net.Conn, script *[]string) {
 		switch action {
 		case "closes":
 			return
-		case "says": // this, whatever it is
+		case "says": // sends raw bytes and closes
 			fmt.Fprint(c, strings.ReplaceAll(rest, "|", "\r\n"))
 			return
 		case "waits":
@@ -303,7 +315,7 @@ func (w *testEnv) serveEndpoint(c net.Conn, script *[]string) {
 		case "echoes":
 			got := r.Method + " " + compressTrailingRun(string(body))
 			fmt.Fprintf(c, "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n%x\r\n%s\r\n0\r\n\r\n", len(got), got)
-		case "sees": // what is asked, with these headers
+		case "sees": // echoes the target and the named headers
 			got := r.Method + " " + r.RequestURI + " " + r.Host
 			for _, name := range strings.Fields(rest) {
 				got += fmt.Sprintf(" %s:%s", name, strings.Join(r.Header.Values(name), ","))
@@ -315,7 +327,8 @@ func (w *testEnv) serveEndpoint(c net.Conn, script *[]string) {
 	}
 }
 
-// short is a text with many of one character at its end, as scenarios write it.
+// compressTrailingRun abbreviates a run of more than 50 equal characters at the
+// end of s, as in "x*70000".
 func compressTrailingRun(s string) string {
 	if s == "" {
 		return s
@@ -328,10 +341,11 @@ func compressTrailingRun(s string) string {
 	return s
 }
 
-// copiesGoTo is the endpoint of cluster "m".
+// mirrorAddress is the address of the endpoint of mirror cluster "m".
 const mirrorAddress = "10.0.0.2:80"
 
-// converse sends the requests and returns what the client gets, and what the log has.
+// sendRequests sends requests on one connection, and returns the responses, log
+// entries and mirrored requests in script form.
 func (w *testEnv) sendRequests(requests []string) string {
 	var out strings.Builder
 	w.withClientConn(func(client net.Conn) {
@@ -350,7 +364,8 @@ func (w *testEnv) sendRequests(requests []string) string {
 	return out.String()
 }
 
-// talk gives a client's connection to do, and looks after it whether anything is left.
+// withClientConn starts the proxy and calls do with a client connection. It
+// then checks that no gauge or reservation has leaked.
 func (w *testEnv) withClientConn(do func(client net.Conn)) {
 	logger := slog.New(slog.DiscardHandler)
 	m := cluster.NewManager(cluster.Options{Dialer: w, Logger: logger})
@@ -369,7 +384,7 @@ func (w *testEnv) withClientConn(do func(client net.Conn)) {
 	go func() {
 		_ = env.ServeConn(&Connection{Conn: readStoppingConn{hbone.FromNetConn(server), server}, Info: &filter.Conn{
 			Local: netip.MustParseAddrPort("10.96.0.10:80"), Remote: netip.MustParseAddrPort("10.0.0.9:4321"),
-		}, Chains: w, HTTP2: w.http2, H2Options: &h2.Options{}}) // its end is the client's
+		}, Chains: w, HTTP2: w.http2, H2Options: &h2.Options{}}) // fails when the client closes
 		close(served)
 	}()
 	do(client)
@@ -379,7 +394,7 @@ func (w *testEnv) withClientConn(do func(client net.Conn)) {
 	c, copied := m.Get("c"), m.Get("m")
 	m.Close()
 	w.connections.Wait()
-	synctest.Wait() // a copy may be about to give its stream back
+	synctest.Wait() // a mirror may still be releasing its stream
 	checkGaugesZero(w.t, &env.Stats)
 	checkGaugesZero(w.t, &c.Stats)
 	checkGaugesZero(w.t, &copied.Stats)
@@ -388,7 +403,8 @@ func (w *testEnv) withClientConn(do func(client net.Conn)) {
 	}
 }
 
-// tunnel is a connection of which one direction can be ended, as that inside of HBONE.
+// A readStoppingConn is a connection that can stop reading while it continues
+// to write, like an HBONE tunnel.
 type readStoppingConn struct {
 	message.Conn
 	c net.Conn
@@ -397,7 +413,8 @@ type readStoppingConn struct {
 // StopReading implements [message.ReadStopper].
 func (t readStoppingConn) StopReading() bool { return t.c.SetReadDeadline(time.Unix(1, 0)) == nil }
 
-// wantIdle wants every count of what goes on at the moment to be back at nothing, in whichever way requests have ended.
+// checkGaugesZero fails the test unless every atomic.Int64 field of the struct
+// that stats points to is zero.
 func checkGaugesZero(t *testing.T, stats any) {
 	t.Helper()
 	v := reflect.ValueOf(stats).Elem()

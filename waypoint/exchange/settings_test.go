@@ -17,7 +17,8 @@ import (
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 )
 
-// settings are what scenarios may say of the connection manager, and of the cluster.
+// scenarioSettings maps each connection manager or cluster setting that a
+// scenario can use to the function that applies it.
 var scenarioSettings = map[string]func(w *testEnv, value string){
 	"chain tells-more": func(w *testEnv, _ string) { w.http.SuppressEnvoyHeaders = false },
 	"chain strips": func(w *testEnv, v string) {
@@ -62,7 +63,7 @@ var scenarioSettings = map[string]func(w *testEnv, value string){
 		w.cluster.CircuitBreakers.MaxRetries = uint32(n)
 	},
 	"cluster called": func(w *testEnv, v string) { w.cluster.Endpoints[0].Hostname = v },
-	"chain page": func(w *testEnv, v string) { // JSON of a local_reply_config
+	"chain page": func(w *testEnv, v string) { // v is a local_reply_config in JSON
 		c := &hcmv3.LocalReplyConfig{}
 		err := protojson.Unmarshal([]byte(v), c)
 		if err == nil {
@@ -95,16 +96,18 @@ var scenarioSettings = map[string]func(w *testEnv, value string){
 	"chain refused":         func(w *testEnv, v string) { w.chain.ConfigErr = errors.New(v) },
 	"chain extends-connect": func(w *testEnv, _ string) { w.http.HTTP2.AllowConnect = true },
 	"cluster speaks":        func(w *testEnv, _ string) { w.cluster.Protocol = compiled.UpstreamHTTP2 },
-	"cluster queue": func(w *testEnv, v string) { // for its one connection
+	"cluster queue": func(w *testEnv, v string) { // one connection, v pending requests
 		n, _ := strconv.Atoi(v)
 		w.cluster.CircuitBreakers.MaxConnections, w.cluster.CircuitBreakers.MaxPending = 1, uint32(n)
 	},
-	"cluster spare": func(w *testEnv, _ string) { // a second endpoint, of the next priority
+	"cluster spare": func(w *testEnv, _ string) { // a second endpoint at the next priority
 		w.cluster.Endpoints = append(w.cluster.Endpoints, &compiled.Endpoint{
 			Key: "spare", DisplayName: "spare", Address: netip.MustParseAddrPort("10.0.0.3:80"), Weight: 1, Priority: 1,
 		})
 	},
-	"cluster second": func(w *testEnv, _ string) { // an endpoint of the same priority, which gets each tenth request
+	// This adds an endpoint with the same priority, which receives every tenth
+	// request.
+	"cluster second": func(w *testEnv, _ string) {
 		w.cluster.LB.Policy, w.cluster.Endpoints[0].Weight = compiled.RoundRobin, 9
 		w.cluster.Endpoints = append(w.cluster.Endpoints, &compiled.Endpoint{
 			Key: "spare", DisplayName: "spare", Address: netip.MustParseAddrPort("10.0.0.3:80"), Weight: 1,
@@ -116,11 +119,12 @@ var scenarioSettings = map[string]func(w *testEnv, value string){
 			w.cluster.InternalListener.ConfigErr = errors.New("a matcher that is not known")
 		}
 	},
-	"cluster by-name": func(w *testEnv, v string) { // of which so many are remembered
+	"cluster by-name": func(w *testEnv, v string) { // dynamic DNS with up to v cached names
 		n, _ := strconv.Atoi(v)
 		w.cluster.Endpoints, w.cluster.DynamicDNS = nil, &compiled.DynamicDNS{HostWildcard: "*.example", MaxNames: n}
 	},
-	"cluster ejects-unreachable": func(w *testEnv, _ string) { // after two failures to connect, one after the other
+	// After two consecutive connect failures.
+	"cluster ejects-unreachable": func(w *testEnv, _ string) {
 		w.cluster.Outlier = &compiled.OutlierDetection{SplitLocalOrigin: true, ConsecutiveLocalOriginFailure: 2,
 			EnforceLocalOrigin: 100,
 			Interval:           time.Minute, BaseEjectionTime: time.Minute, MaxEjectionPercent: 100}

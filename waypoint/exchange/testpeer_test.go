@@ -16,28 +16,30 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// party is a client or an endpoint in a dialogue. It says what it is told to, and notes what it gets.
+// A testPeer is a client or an endpoint in a dialogue. It sends the data that
+// the script specifies, and records the data that it receives.
 type testPeer struct {
 	name      string
-	startTime time.Time    // of the dialogue
-	tunnel    message.Conn // has the bytes of HTTP/1.1, or the connection of HTTP/2
-	stream    *h2.Stream   // nil: it speaks HTTP/1.1
+	startTime time.Time    // start of the dialogue
+	tunnel    message.Conn // carries HTTP/1.1 or the HTTP/2 connection
+	stream    *h2.Stream   // nil for HTTP/1.1
 
-	chunked bool // is how it writes its body
+	chunked bool // the outgoing body is chunked
 
 	mu         sync.Mutex
 	events     []peerEvent
 	resetEvent *peerEvent
 }
 
-// event is something that a party gets.
+// A peerEvent is data, headers or a reset that a testPeer has received.
 type peerEvent struct {
 	at     time.Duration
 	text   string
 	isData bool
 }
 
-// since is the time of a dialogue, without the random pauses before other attempts.
+// truncatedElapsed returns the time since began, truncated to 100 ms to hide
+// the random retry backoff.
 func truncatedElapsed(began time.Time) time.Duration {
 	return time.Since(began).Truncate(100 * time.Millisecond)
 }
@@ -47,7 +49,7 @@ func (p *testPeer) record(text string, bytes bool) {
 	defer p.mu.Unlock()
 	at := truncatedElapsed(p.startTime)
 	if n := len(p.events); n > 0 && bytes && p.events[n-1].isData && p.events[n-1].at == at {
-		p.events[n-1].text += text // in how many pieces they come is chance
+		p.events[n-1].text += text // chunk boundaries are nondeterministic
 		return
 	}
 	p.events = append(p.events, peerEvent{at, text, bytes})
@@ -62,17 +64,18 @@ func (p *testPeer) recordReset(resetErr *message.ResetError) {
 	}
 }
 
-// usual are the headers that all messages have.
+// commonHeadersPattern matches the headers that every message has, which are
+// omitted from the output.
 var commonHeadersPattern = regexp.MustCompile(
 	`date: [^\r]*\r\n|x-forwarded-proto: http\r\n| date:\w+, [^G]*GMT| x-forwarded-proto:http\b`)
 
-// tell returns what the party has got since it was asked last.
+// takeEvents returns the events that p has recorded since the last call.
 func (p *testPeer) takeEvents() (events []peerEvent) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, e := range p.events {
 		if p.resetEvent != nil && p.resetEvent.at == e.at && p.resetEvent.text != "reset NO_ERROR" {
-			continue // whether a reset overtakes it is chance
+			continue // a reset may or may not overtake it
 		}
 		if e.text = commonHeadersPattern.ReplaceAllString(e.text, ""); e.isData {
 			e.text = strconv.Quote(compressRuns(strings.ReplaceAll(e.text, "\r\n", "|")))
@@ -86,7 +89,8 @@ func (p *testPeer) takeEvents() (events []peerEvent) {
 	return events
 }
 
-// runs writes many of one character as x*70000.
+// compressRuns abbreviates each long run of one character in s, as in
+// "x*70000".
 func compressRuns(s string) string {
 	var out strings.Builder
 	for s != "" {
@@ -97,7 +101,8 @@ func compressRuns(s string) string {
 	return out.String()
 }
 
-// hear notes bytes until they end; true: in order.
+// recordBody records the bytes from a reader until it fails. It reports whether
+// the reader ended with io.EOF.
 func (p *testPeer) recordBody(from io.Reader) bool {
 	for buf := make([]byte, 16<<10); ; {
 		n, err := from.Read(buf)
@@ -148,7 +153,8 @@ func formatFields(f *header.Fields) (s string) {
 	return s
 }
 
-// fieldsOf reads words of the form NAME:VALUE.
+// parseFields parses words of the form NAME:VALUE as headers, and ignores other
+// words.
 func parseFields(words []string) (f header.Fields) {
 	for _, word := range words {
 		if name, value, ok := strings.Cut(word, ":"); ok {
@@ -160,7 +166,8 @@ func parseFields(words []string) (f header.Fields) {
 
 var repeatPattern = regexp.MustCompile(`\w\*\d+`)
 
-// say does what a line of a dialogue has. What cannot be sent shows in what the others get.
+// runCommand executes one dialogue line as p. It ignores write errors, because
+// they show up in the data that the other peers receive.
 func (p *testPeer) runCommand(line string) {
 	verb, rest, _ := strings.Cut(line, " ")
 	text := repeatPattern.ReplaceAllStringFunc(strings.ReplaceAll(rest, "|", "\r\n"), func(s string) string {
@@ -195,7 +202,8 @@ func (p *testPeer) runCommand(line string) {
 	}
 }
 
-// sayHead sends the head of a request or of an answer.
+// sendHeaders sends request or response headers. first is the method or the
+// status.
 func (p *testPeer) sendHeaders(first, rest string, fields header.Fields) {
 	h, more := message.Head{Fields: fields}, strings.HasSuffix(rest, "…")
 	if h.Status, _ = strconv.Atoi(first); h.Status == 0 {

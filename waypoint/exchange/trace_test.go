@@ -26,7 +26,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// zipkin returns a tracer, and what ends it and tells the names of the spans that its collector has got.
+// newZipkinTracer returns a tracer that exports to a fake Zipkin collector. The
+// spans function closes the tracer and returns the names of the collected
+// spans.
 func newZipkinTracer(t *testing.T) (_ *tracing.Tracer, spans func() []string) {
 	t.Helper()
 	var mu sync.Mutex
@@ -67,7 +69,9 @@ func newZipkinTracer(t *testing.T) (_ *tracing.Tracer, spans func() []string) {
 	}
 	return tracer, func() []string {
 		p.Close(context.Background())
-		runtime.KeepAlive(tracer) // else the collector of garbage would close it, outside of simulated time
+		// Otherwise the garbage collector would close the tracer outside of
+		// simulated time.
+		runtime.KeepAlive(tracer)
 		time.Sleep(time.Hour)
 		mu.Lock()
 		defer mu.Unlock()
@@ -75,7 +79,8 @@ func newZipkinTracer(t *testing.T) (_ *tracing.Tracer, spans func() []string) {
 	}
 }
 
-// A request's trace goes on to its endpoint, and its span has the name that a gateway or the route gives it.
+// TestTracePropagationAndSpanName verifies that a request's trace is propagated
+// upstream, and that its span is named by the gateway or the route.
 func TestTracePropagationAndSpanName(t *testing.T) {
 	const (
 		id     = "00000001-0000-4000-8000-000000000000"
@@ -84,8 +89,8 @@ func TestTracePropagationAndSpanName(t *testing.T) {
 	)
 	for _, c := range []struct {
 		decorator, request string
-		span               string // "": it is not sampled
-		want               string // the operation in the answer, then what the endpoint has
+		span               string // empty if the request is not sampled
+		want               string // response operation, then upstream headers
 	}{
 		{
 			`{"operation":"route"}`, "x-request-id:" + id + parent, "route",
@@ -139,7 +144,9 @@ func TestTracePropagationAndSpanName(t *testing.T) {
 	}
 }
 
-// Several lines of one name are one value for logs, unless they ask for the first. For a tracer only a tracestate is.
+// TestRepeatedHeadersInLogsAndTraces verifies that logs see a repeated header
+// as one joined value unless they request the first. The tracer joins only
+// tracestate.
 func TestRepeatedHeadersInLogsAndTraces(t *testing.T) {
 	h := &message.Head{Authority: "a", Fields: parseFields(strings.Fields("b3:1 b3:2 tracestate:3 tracestate:4"))}
 	value := func(v string, _ bool) string { return v }

@@ -10,19 +10,22 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// underscores is headers_with_underscores_action for the requests that it concerns. Many servers take an underscore for a dash, and read
-// the X_User that a client has sent as the X-User that a filter has checked. The codecs know nothing of it: their connections may be older than
-// the setting.
+// An underscoreFilter implements headers_with_underscores_action. Many servers
+// treat an underscore like a dash, so they could mistake a client's X_User for
+// the X-User that a filter has checked. The check is not in the codecs, because
+// a connection may be older than the setting.
 type underscoreFilter struct{ reject bool }
 
-// checkNames looks at the names of the head's fields, and has those of the trailers looked at; false: the request is refused.
+// checkUnderscores drops or rejects request headers with an underscore in their
+// name, and adds a body filter that does the same for the trailers. It returns
+// false if it has rejected the request.
 func (e *exchange) checkUnderscores() bool {
 	u := underscoreFilter{reject: e.http.RejectUnderscores}
 	if u.apply(&e.req.Fields) {
 		e.AddBodyFilter(u)
 		return true
 	}
-	if e.downstream.Version() == message.HTTP2 { // Envoy has no answer there
+	if e.downstream.Version() == message.HTTP2 { // Envoy resets the stream without a reply
 		e.env.Stats.Malformed.Add(1)
 		e.rec.ResponseCodeDetails = "http2.unexpected_underscore"
 		e.downstream.Reset(message.ProtocolError)
@@ -37,7 +40,9 @@ func (e *exchange) checkUnderscores() bool {
 	return false
 }
 
-// pass drops the fields concerned, or tells that there are some.
+// apply handles the headers in f that have an underscore in their name. If
+// u.reject is set, it returns false if there are any. Otherwise it removes them
+// and returns true.
 func (u underscoreFilter) apply(f *header.Fields) bool {
 	hasUnderscore := func(l *header.Field) bool { return strings.IndexByte(l.Name, '_') >= 0 }
 	if !u.reject {
@@ -47,7 +52,7 @@ func (u underscoreFilter) apply(f *header.Fields) bool {
 	return !slices.ContainsFunc(f.All(), func(l header.Field) bool { return hasUnderscore(&l) })
 }
 
-// Data implements [filter.Body] for trailers.
+// Data implements [filter.BodyFilter]. It checks only the trailers.
 func (u underscoreFilter) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 	if trailers != nil && !u.apply(trailers) {
 		return nil, &filter.Reply{

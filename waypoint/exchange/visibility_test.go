@@ -19,12 +19,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// logs is a log that looks at records.
+// logFunc adapts a function to [filter.AccessLog].
 type logFunc func(*telemetry.Record)
 
 func (f logFunc) Log(r *telemetry.Record) { f(r) }
 
-// metadataOf is metadata in which "mine" has who it is from.
+// newTestMetadata returns metadata in which the key "from" of the namespace
+// "mine" is set to origin.
 func newTestMetadata(t *testing.T, origin string) *corev3.Metadata {
 	t.Helper()
 	m := &corev3.Metadata{}
@@ -34,7 +35,9 @@ func newTestMetadata(t *testing.T, origin string) *corev3.Metadata {
 	return m
 }
 
-// A log may ask for the metadata of all that a request has met, and for all its headers; pseudo-headers come first.
+// TestRecordExposesMetadataAndHeaders verifies that an access log can read the
+// metadata of the request, route, virtual host, cluster and endpoint, and can
+// list all headers with the pseudo-headers first.
 func TestRecordExposesMetadataAndHeaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -96,7 +99,8 @@ func TestRecordExposesMetadataAndHeaders(t *testing.T) {
 			t.Errorf("%d records", seen)
 		}
 
-		// A request that is answered before it is routed has met nothing.
+		// A request that is rejected before routing has no route, cluster or
+		// endpoint metadata.
 		w = newTestEnv(t)
 		w.compileRoute(`"route":{"cluster":"c"}`, "")
 		w.http.AccessLogs = []filter.AccessLog{logFunc(func(r *telemetry.Record) {
@@ -113,7 +117,9 @@ func TestRecordExposesMetadataAndHeaders(t *testing.T) {
 	})
 }
 
-// HTTP/2 has heads that HTTP/1.1 cannot write. A target that is none is refused before policy sees it.
+// TestInvalidHTTP2TargetsAreRejected verifies that invalid authorities and
+// paths are rejected before policies see them. HTTP/2 can carry targets that
+// HTTP/1.1 cannot express.
 func TestInvalidHTTP2TargetsAreRejected(t *testing.T) {
 	for _, c := range []struct{ method, authority, path, want string }{
 		{"GET", "a", "/", "200"},
@@ -141,7 +147,8 @@ func TestInvalidHTTP2TargetsAreRejected(t *testing.T) {
 	}
 }
 
-// overHTTP2 sends a head with these pseudo-headers, "" for none, and returns the answer's status.
+// sendHTTP2Request sends a request with the given pseudo-headers, omitting
+// empty ones. It returns the response status or the reset code.
 func sendHTTP2Request(t *testing.T, c net.Conn, method, authority, path string) (status string) {
 	t.Helper()
 	f := http2.NewFramer(c, c)
@@ -156,7 +163,7 @@ func sendHTTP2Request(t *testing.T, c net.Conn, method, authority, path string) 
 			}
 		}
 	}
-	go func() { // a pipe has no room: somebody has to read meanwhile
+	go func() { // the pipe is unbuffered
 		_, _ = io.WriteString(c, http2.ClientPreface)
 		_ = f.WriteSettings()
 		_ = f.WriteHeaders(http2.HeadersFrameParam{

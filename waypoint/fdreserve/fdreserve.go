@@ -1,10 +1,12 @@
-// Package descriptors keeps file descriptors for what has to go on when connections have taken all others: probes, metrics, istiod, the CA and log files.
-// Without it a pod whose clients open too many connections fails its probes and is restarted, and all of them come back at once.
+// Package fdreserve reserves file descriptors for probes, metrics, istiod, the
+// CA and log files, which must keep working when connections have used up all
+// other descriptors. Without a reserve, a pod whose clients open too many
+// connections would fail its probes and be restarted, and all clients would
+// then reconnect at the same time.
 //
-// The kernel gives each new file the lowest number that is free. So the number of a new socket tells how many descriptors are in use at least,
-// and nothing has to be counted.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// The kernel gives each new file the lowest free descriptor. The descriptor of
+// a new socket is therefore a lower bound on the number in use, and no counting
+// is needed.
 package fdreserve
 
 import (
@@ -16,23 +18,27 @@ import (
 	"time"
 )
 
-// Reserve refuses connections when few descriptors are left.
+// A Reserve rejects new connections when few file descriptors are left.
 type Reserve struct {
-	Rejected atomic.Uint64 // connections
+	Rejected atomic.Uint64 // number of rejected connections
 
-	fdLimit, maxConnFD uint64       // descriptors that the process may have, and that connections may take; 0: no limit is known
-	lastLoggedAt       atomic.Int64 // when the log last had it, in Unix seconds
+	// fdLimit is the process's file descriptor limit, and maxConnFD is the part
+	// of it that connections may use. Both are 0 if the limit is unknown.
+	fdLimit, maxConnFD uint64
+	lastLoggedAt       atomic.Int64 // in Unix seconds
 	log                *slog.Logger
 }
 
-// kept is how many descriptors connections leave alone: a dozen are in use without any load, and probes and scrapers keep a few each. Where
-// there are few at all, it is a quarter.
+// reservedFDs is the number of file descriptors that connections may not use.
+// About a dozen are in use without any load, and probes and scrapers keep a few
+// each. With a very low limit, a quarter of it is reserved instead.
 const reservedFDs = 64
 
 var errOutOfFDs = errors.New(
 	"too many open files: the remaining file descriptors are reserved for probes, metrics and istiod")
 
-// NewReserve returns the reserve of this process.
+// NewReserve returns a Reserve based on the process's current file descriptor
+// limit.
 func NewReserve(log *slog.Logger) *Reserve {
 	r := &Reserve{fdLimit: openFileLimit(), log: log}
 	if r.fdLimit > 0 {
@@ -41,14 +47,15 @@ func NewReserve(log *slog.Logger) *Reserve {
 	return r
 }
 
-// check returns an error for a socket that is too many.
+// checkSocket returns an error if the socket c uses one of the reserved file
+// descriptors. It logs the condition at most once a minute.
 func (r *Reserve) checkSocket(c syscall.RawConn) error {
 	if r.maxConnFD == 0 {
 		return nil
 	}
 	var number uint64
 	if err := c.Control(func(fd uintptr) { number = uint64(fd) }); err != nil || number < r.maxConnFD {
-		return nil //nolint:nilerr // a socket that is closed already takes nothing
+		return nil //nolint:nilerr // a closed socket uses no descriptor
 	}
 	r.Rejected.Add(1)
 	if now := time.Now().Unix(); now-r.lastLoggedAt.Load() >= 60 {
@@ -60,14 +67,17 @@ func (r *Reserve) checkSocket(c syscall.RawConn) error {
 	return errOutOfFDs
 }
 
-// Dialer makes connections to endpoints. It keeps them alive as Go does on Linux; a dead pod's tunnels are found out earlier, by HTTP/2 pings.
+// Dialer returns a dialer for upstream connections that fails instead of using
+// a reserved file descriptor. It uses Go's default TCP keep-alive. HTTP/2 PINGs
+// detect the tunnels of a dead pod sooner.
 func (r *Reserve) Dialer() *net.Dialer {
 	return &net.Dialer{
 		KeepAlive: 15 * time.Second, Control: func(_, _ string, c syscall.RawConn) error { return r.checkSocket(c) },
 	}
 }
 
-// Listener is l without the connections that are too many.
+// Listener wraps l so that it closes accepted connections that would use a
+// reserved file descriptor.
 func (r *Reserve) Listener(l net.Listener) net.Listener { return limitedListener{l, r} }
 
 type limitedListener struct {
@@ -84,7 +94,7 @@ func (l limitedListener) Accept() (net.Conn, error) {
 		}
 		if s, ok := c.(syscall.Conn); ok {
 			if raw, err := s.SyscallConn(); err == nil && l.reserve.checkSocket(raw) != nil {
-				_ = c.Close() // the client tries another pod, or comes again
+				_ = c.Close() // the client retries, maybe on another pod
 				continue
 			}
 		}

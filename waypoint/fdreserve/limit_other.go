@@ -2,5 +2,5 @@
 
 package fdreserve
 
-// limit is 0: no limit is known.
+// openFileLimit returns 0, because the limit is unknown on this platform.
 func limit() uint64 { return 0 }

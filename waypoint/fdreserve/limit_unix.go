@@ -4,7 +4,9 @@ package fdreserve
 
 import "syscall"
 
-// limit is how many files the process may have open. Go has raised the soft limit to the hard one when it started.
+// openFileLimit returns the maximum number of files that the process may have
+// open, or 0 if it is unknown. The Go runtime raises the soft limit to the hard
+// limit at startup.
 func openFileLimit() uint64 {
 	var rlimit syscall.Rlimit
 	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &rlimit) != nil {

@@ -6,7 +6,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// As returns a filter's configuration as the message that the filter takes, if it keeps to that message's rules.
+// ConfigAs converts a filter's configuration to the message type M. It returns
+// an error if config has another type or fails its Validate method.
 func ConfigAs[M proto.Message](config proto.Message) (M, error) {
 	c, ok := config.(M)
 	if !ok {
@@ -19,7 +20,8 @@ func ConfigAs[M proto.Message](config proto.Message) (M, error) {
 	return c, nil
 }
 
-// Of makes a filter's compiler from a function that takes the filter's own message.
+// NewCompiler returns a [Compiler] that converts a filter's configuration to M,
+// validates it and passes it to compile.
 func NewCompiler[M proto.Message, F any](compile func(name Named, c M) (F, error)) Compiler[F] {
 	return Compiler[F]{New: func(name string, config proto.Message) (f F, _ error) {
 		c, err := ConfigAs[M](config)
@@ -30,7 +32,9 @@ func NewCompiler[M proto.Message, F any](compile func(name Named, c M) (F, error
 	}}
 }
 
-// Counting makes the compiler of a filter that has counters for each connection manager: stats is what their names begin with, such as "http.inbound.".
+// NewStatsCompiler is like [NewCompiler], for an HTTP filter that has counters
+// for each connection manager. compile receives the prefix of the counter names
+// in stats, for example "http.inbound.".
 func NewStatsCompiler[M proto.Message](compile func(stats string, name Named, c M) (HTTP, error)) Compiler[HTTP] {
 	in := func(prefix, name string, config proto.Message) (HTTP, error) {
 		c, err := ConfigAs[M](config)
@@ -47,7 +51,9 @@ func NewStatsCompiler[M proto.Message](compile func(stats string, name Named, c 
 	}
 }
 
-// WithRoutes returns k for a filter that routes configure, too. What compile makes of their message is what [Life.PerRoute] returns.
+// WithPerRoute returns a copy of k that also supports per-route configuration.
+// [Callbacks.PerRoute] returns the value that compile builds from that
+// configuration.
 func WithPerRoute[M proto.Message, R any](k Compiler[HTTP], compile func(c M) (R, error)) Compiler[HTTP] {
 	k.NewRoute = func(config proto.Message) (any, error) {
 		c, err := ConfigAs[M](config)
@@ -59,7 +65,8 @@ func WithPerRoute[M proto.Message, R any](k Compiler[HTTP], compile func(c M) (R
 	return k
 }
 
-// At returns what holds for a request: the configuration of its route for the filter of that name, if that is a T, or else the filter's own.
+// PerRouteOr returns the named filter's per-route configuration for the request
+// x. It returns fallback if the route has no configuration of type T.
 func PerRouteOr[T any](x *Exchange, name string, fallback T) T {
 	if perRoute, ok := x.PerRoute(name).(T); ok {
 		return perRoute

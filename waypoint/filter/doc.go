@@ -1,46 +1,61 @@
-// Package filter is the contract between the life of a request (package exchange) and the filters that it passes.
+// Package filter defines the interfaces between filters and the code that runs
+// them (package exchange).
 //
 // # HTTP filters
 //
-// A request passes the filters of its chain in the order of the configuration, and its answer passes them in reverse. All calls for one
-// request come one after the other on the request's own goroutine, save those of a request's body. So a filter may wait, for a service that
-// it asks, say, and nobody else waits with it.
+// A request passes the filters of its chain in the configured order, and the
+// response passes them in reverse order. All calls for one request run
+// sequentially on the request's goroutine, except the calls that process the
+// request body. A filter may therefore block, for example on an external
+// service, without delaying other requests.
 //
-//	Request   the request's head, before it is routed    every filter: [HTTP]
-//	Response  the answer's head                          a filter that has it: [Responder]
-//	Finish    the request is over, its Record complete   a filter that has it: [Finisher]
+//	Request   request headers, before routing      [HTTP] (required)
+//	Response  response headers                     [Responder] (optional)
+//	Finish    request done, Record complete        [Finisher] (optional)
 //
-// In Request and in Response a filter may change the head, and ask for the body of the message that it sees:
+// In Request and Response, a filter may change the headers and access the body
+// of the current message:
 //
-//	ReadBody  waits for the body, up to a limit, and shows it before anything of the message is sent on
-//	PassBody  sends the body through a [Body], piece by piece, which may change it and the trailers
-//	SetBody   puts another body in its place, or gives one to a message without
-//	TakeBody  takes it out of the message, to be read at the filter's own pace; GiveBody says what is sent in its place
+//	ReadBody       buffers the body, up to a limit, before anything is forwarded
+//	AddBodyFilter  streams the body and trailers through a [BodyFilter]
+//	SetBody        replaces the body, or adds one
+//	TakeBody       detaches the body, so that the filter can read it at any pace
+//	SetBodySource  supplies the body that replaces a detached one
 //
-// A filter that asks for none of them costs no more than its look at the head. Of a body, a piece is on its way at a time: the next one is read
-// when the last one has been taken by the peer, and a piece has 32 KiB at most. What a filter keeps beyond its call it asks Hold for, which
-// counts it against what all requests may keep together. A filter that changes how long a body is removes content-length.
+// A filter that calls none of these adds no cost beyond inspecting the headers.
+// Only one chunk of a body is in flight at a time. It has at most 32 KiB, and
+// the next chunk is read after the peer has accepted it. A filter that retains
+// memory beyond its call must reserve it with Hold, which charges a budget that
+// all requests share. A filter that changes the length of a body must remove
+// content-length.
 //
-// A filter ends a request with [Exchange.Reply]. The answer passes the filters that have seen the request, like one of an endpoint, and before
-// them those further on that want all answers: [Bystander]. In Response, Reply puts its answer in the place of the one that the filter sees, and no other filter sees it, as in Envoy.
+// A filter ends a request with [Exchange.Reply]. Like an upstream response, the
+// local reply passes the filters that have seen the request. Before that, it
+// passes the later filters that implement [LocalReplyObserver]. If Reply is
+// called in Response, the local reply replaces the current response and no
+// other filter sees it, as in Envoy.
 //
 // # Network filters
 //
-// A [Network] filter sees a connection (a tunnel) before anything is dialled: a denied connection reaches no backend. Envoy asks its network
-// RBAC filter at the client's first byte; by then a backend that speaks first has been dialled, and has spoken.
+// A [Network] filter sees a connection (a tunnel) before the upstream is
+// dialed, so a denied connection never reaches a backend. Envoy runs its
+// network RBAC filter on the client's first byte. By then, a server-first
+// backend has been dialed and has sent data.
 //
 // # Instances
 //
-// A filter is compiled once for its place in a chain. Chains of one listener share it if their connection managers differ only in their
-// routes. Their requests use it at the same time, so it is immutable or does its own locking. What belongs to one request is in a Body, or in
-// [Exchange.SetLocal]. Two filters of a chain may have one name (three RBAC filters do). Only per-route configuration goes by name, as in Envoy.
+// A filter is compiled once for its position in a chain. The chains of one
+// listener share the instance if their connection managers differ only in their
+// routes. Requests use the instance concurrently, so it must be immutable or do
+// its own locking. Per-request state belongs in a [BodyFilter] or in
+// [Exchange.SetLocal]. Several filters of a chain may have the same name, as
+// the three RBAC filters do. As in Envoy, the name is used only to look up
+// per-route configuration.
 //
-// Each filter has a directory of its own, filter/<name>, with a doc comment in this form:
-//
-//	What it does · Configured by (type URL, fields honoured) · Refuses (fields that make the chain fail closed)
-//	Writes (metadata, headers, response flags and details)
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// Each filter is implemented in a separate package under waypoint/filters. Its
+// package comment describes the filter's purpose, its type URL and supported
+// fields, the fields that make the chain fail closed, and the metadata,
+// headers, response flags and details that it writes.
 package filter
 
 import (
@@ -50,112 +65,163 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// HTTP is an HTTP filter's place in one chain.
+// HTTP is an HTTP filter instance at one position in a filter chain.
 type HTTP interface {
-	// Name is HttpFilter.name, by which per-route configuration is found.
+	// Name returns HttpFilter.name, the key of the filter's per-route
+	// configuration.
 	Name() string
-	// Request sees the request's head.
+	// Request processes the request headers.
 	Request(x *Exchange) Action
 }
 
-// Responder is an HTTP filter that sees the answer's head, too: that of an endpoint, or the proxy's own.
+// A Responder is an HTTP filter that also processes response headers, both of
+// upstream responses and of local replies.
 type Responder interface {
 	Response(x *Exchange)
 }
 
-// Bystander is a Responder whose work on answers does not depend on the request, such as a script that adds headers. It also sees the answer to a request
-// that has ended before its turn, as all of Envoy's filters do: a refusal by policy, say.
+// A LocalReplyObserver is a [Responder] whose response processing does not
+// depend on having seen the request, such as a script that adds headers. It is
+// also called for requests that ended before they reached it, for example those
+// denied by policy. In Envoy, every filter behaves this way.
 type LocalReplyObserver interface {
 	OnLocalReply(x *Exchange)
 }
 
-// Finisher is an HTTP filter that is told when the request is over, just before its Record is logged.
+// A Finisher is an HTTP filter that is called when a request has ended, just
+// before its Record is logged.
 type Finisher interface {
 	Finish(x *Exchange)
 }
 
-// Action is what a filter wants to happen next.
+// An Action is the result of an HTTP filter's Request method. It determines
+// whether the request continues.
 type Action uint8
 
 const (
-	// Continue makes it the next filter's turn.
+	// Continue passes the request to the next filter.
 	Continue Action = iota
-	// Stop ends the request with what Reply was given.
+	// Stop ends the request with the local reply that was passed to
+	// [Exchange.Reply].
 	Stop
-	// Abandon ends a request that has nobody to answer, or that the exchange answers itself: the client gave up while the filter waited,
-	// a timeout of its has passed, or its body could not be read.
+	// Abandon ends the request without a reply from the filter. A filter
+	// returns it if the client disconnected while the filter was waiting, a
+	// request timeout expired, or the body could not be read. The exchange
+	// sends a reply if one is needed.
 	Abandon
 )
 
-// Body sees the body of one message, and may change it. One object serves one direction: a request's body and its answer's may pass at the
-// same time, on two goroutines.
+// A BodyFilter inspects the body of one message and may change it. Each
+// instance serves one direction, because the request body and the response body
+// may be processed concurrently on two goroutines.
 type BodyFilter interface {
-	// Data gets the next piece, and returns what is sent in its place: p, a part of it, or memory of the Body's own, which is the
-	// Body's again at the next call. It may write to p, and keeps nothing of it.
+	// Data receives the next chunk of the body and returns the bytes to forward
+	// instead. The result may be p, a part of p, or the filter's own buffer,
+	// which the filter may reuse in the next call. Data may modify p but must
+	// not retain it.
 	//
-	// trailers is nil until the last call. Then it has the message's trailers, none perhaps, and may be changed; p may be empty.
+	// trailers is nil except in the last call. In that call it holds the
+	// message's trailers, which may be empty and may be modified, and p may be
+	// empty.
 	//
-	// An error ends the message before its end. Of a request it may be a *Reply: the client gets that answer, unless another has begun.
+	// An error aborts the message. For a request body, the error may be a
+	// [*Reply], which is sent to the client unless a response has already
+	// started.
 	Data(p []byte, trailers *header.Fields) ([]byte, error)
 }
 
-// Source gives a body: that of a message to a filter, or a filter's to a message. One goroutine reads it.
+// A BodySource is a readable message body. It carries a body from a message to
+// a filter, or from a filter to a message. Only one goroutine may read from it.
 type BodySource interface {
-	// Read is that of io.Reader; io.EOF is the end in order. Another error ends the message. Of a request it may be a *Reply: the client gets that
-	// answer, unless another has begun.
+	// Read implements [io.Reader]. It returns io.EOF at the end of the body,
+	// and any other error aborts the message. For a request body, the error may
+	// be a [*Reply], which is sent to the client unless a response has already
+	// started.
 	Read(p []byte) (int, error)
-	// Buffered tells what Read would give without waiting, and whether the end is among it.
+	// Buffered returns the number of bytes that Read can return without
+	// blocking, and reports whether they are the rest of the body.
 	Buffered() (n int, complete bool)
-	// Trailer are the trailers after io.EOF; nil: there are none.
+	// Trailer returns the trailers, or nil if there are none. It is valid after
+	// Read has returned io.EOF.
 	Trailer() *header.Fields
-	// Close makes a Read that waits return, and later ones fail. Any goroutine may call it.
+	// Close interrupts a blocked Read and makes later calls to Read fail. It
+	// may be called from any goroutine.
 	Close()
 }
 
-// Life is what a filter can ask of the life of a request. Package exchange has the methods, under these names.
+// Callbacks are the operations that a filter can perform on the current
+// request. Package exchange implements them.
 type Callbacks interface {
-	// PerRoute returns the per-route configuration of the filter of that name, nil if there is none. It routes the request if that has
-	// not happened.
+	// PerRoute returns the per-route configuration of the named filter, or nil
+	// if there is none. It routes the request if it has not been routed yet.
 	PerRoute(name string) any
-	// Route returns the request's route, which is a *route.Route (that package knows this one), and the cluster that it leads to. It
-	// routes the request if that has not happened. nil, "": there is none.
+	// Route returns the request's route and the name of its cluster, or nil and
+	// "" if no route matches. It routes the request if it has not been routed
+	// yet. r is a *route.Route; it has type any because package route imports
+	// this package.
 	Route() (r any, cluster string)
-	// ClearRoute makes the request be routed anew after a filter changed what routes match on.
+	// ClearRoute discards the selected route, so that the request is routed
+	// again. A filter calls it after changing an attribute that routes match
+	// on.
 	ClearRoute()
 
-	// HasBody tells whether a body or trailers follow the head that the filter sees.
+	// HasBody reports whether a body or trailers follow the headers that the
+	// filter is processing.
 	HasBody() bool
-	// ReadBody waits for the body: all of it, or so many bytes. complete: there is no more. The bytes belong to the exchange, and stay what
-	// they are until the filter returns; they are sent on afterwards. After an error, Request returns Abandon, and Response just returns.
+	// ReadBody waits until the whole body or limit bytes of it have arrived,
+	// and returns them. complete reports whether body is the whole body. The
+	// bytes belong to the exchange. They remain valid until the filter returns,
+	// and are forwarded afterwards.
+	//
+	// After an error, Request must return [Abandon], and Response must return.
 	ReadBody(limit int) (body []byte, complete bool, err error)
-	// Trailer are the trailers of a body that ReadBody has read to its end; nil: there are none, or it has not. The filter may change them.
+	// Trailer returns the trailers of a body that ReadBody has read to its end.
+	// It returns nil if there are no trailers or the end has not been read. The
+	// filter may modify them.
 	Trailer() *header.Fields
-	// PassBody sends the body through b, behind those that were named before: the filters' order. Without a body it does nothing.
+	// AddBodyFilter streams the body through b, after any body filters that
+	// were added earlier. It does nothing if the message has no body.
 	AddBodyFilter(b BodyFilter)
-	// SetBody puts b in the place of the message's body, or gives it one. b is the exchange's from then on; trailers stay. An answer that may have
-	// no body gets none.
+	// SetBody replaces the message's body with b, or adds b as the body if
+	// there is none. The exchange takes ownership of b. Trailers are kept.
+	// SetBody does nothing for a response that must not have a body.
 	SetBody(b []byte)
-	// TakeBody takes the body out of the message: what it returns gives it to the filter, as the filters before have left it, on whatever goroutine.
-	// nil: there is none. Before the filter returns, it names with GiveBody what is sent in its place. Both sides go on at their own pace while the
-	// message lasts, and Close ends what waits for them.
+	// TakeBody detaches the body from the message and returns it, or returns
+	// nil if there is no body. The returned source yields the body as earlier
+	// filters have left it, and may be read on any goroutine.
+	//
+	// Before the filter returns, it must call SetBodySource with the body to
+	// send instead. The two sources advance independently until the message
+	// ends. Close then interrupts any blocked reads.
 	TakeBody() BodySource
 	SetBodySource(s BodySource)
-	// Hold reserves so many bytes for what a filter keeps until the request is over. false: there is no memory, and nothing is reserved.
+	// Hold reserves memory that the filter retains until the request ends. It
+	// returns false and reserves nothing if the memory budget is exhausted.
 	Hold(bytes int) bool
 	// Reserve returns a new, empty reservation for a buffer whose size changes.
 	// It is released when the request ends.
 	Reserve() *Reservation
 
-	// Wait waits for d, or until the client gives up: then it returns false.
+	// Wait sleeps for d. It returns false if the client disconnects or a
+	// timeout expires first.
 	Wait(d time.Duration) bool
-	// OnGone names what is called, from another goroutine, when the client gives up or its time is over, while a filter waits for something
-	// else than Wait; nil takes it back, though f may still be on its way then. false: that has happened already, and f will not be called.
+	// OnAbort registers f to be called, from another goroutine, when the client
+	// disconnects or a timeout expires. A filter uses it while it blocks on
+	// anything other than Wait. OnAbort returns false and never calls f if the
+	// request has already been aborted.
+	//
+	// OnAbort(nil) unregisters the callback, but a call that has already been
+	// triggered may still run.
 	OnAbort(f func()) bool
-	// Interrupt ends what the request waits for, as a timeout does: the answer is 504, or is cut off if it has begun. Any goroutine may call it, until what
-	// OnEnd has named returns.
+	// Interrupt aborts the request as a timeout does. The client receives a
+	// 504, or a reset if the response has already started. Interrupt may be
+	// called from any goroutine until the filter's OnEnd callback returns.
 	Interrupt()
-	// OnEnd names what is called when the request is over: a filter gives back there what it holds for the request.
+	// OnEnd registers f to be called when the request ends. A filter uses it to
+	// release per-request resources.
 	OnEnd(f func())
-	// Trace makes a question that a filter asks a service a part of the request's trace, by headers of the question.
+	// InjectTrace adds tracing headers to a request that the filter sends to an
+	// external service, so that the call becomes part of the current request's
+	// trace.
 	InjectTrace(request *message.Head)
 }

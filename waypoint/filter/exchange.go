@@ -11,28 +11,35 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// Exchange is one request as filters see it. It belongs to the request's goroutine and is reused for the next request: keep
-// nothing of it.
+// An Exchange is a filter's view of one request. It belongs to the request's
+// goroutine and is reused for the next request, so a filter must not retain any
+// part of it.
 type Exchange struct {
 	Callbacks
 	Conn *Conn
-	// Request is the request's head as it will be sent. Filters may change it.
+	// Request holds the request headers that will be sent upstream. Filters may
+	// modify them.
 	Request *message.Head
-	// IgnorePathParameters: policy by path sees the path as routes do, without parameters (pathnorm.StripParameters).
+	// IgnorePathParameters is true if policies must match the path without its
+	// parameters, as routes do (see pathnorm.StripParameters).
 	IgnorePathParameters bool
-	// Response is the response's head; nil until there is one.
+	// Response holds the response headers. It is nil until there is a response.
 	Response *message.Head
 	// Metadata is the request's dynamic metadata.
 	Metadata Metadata
-	// Record is what will be logged; filters add the fields they know. Its DownstreamRemote is the client, which may be another one than
-	// the connection's.
+	// Record is the telemetry record that will be logged. Filters may add to
+	// it. Record.DownstreamRemote is the client's address, which may differ
+	// from the connection's peer address.
 	Record *telemetry.Record
-	// Claimed is a client's address that x-forwarded-for names and that is not believed: only a policy that denies looks at it.
+	// Claimed is a client address from x-forwarded-for that is not trusted.
+	// Only DENY policies match against it.
 	Claimed netip.Addr
-	// State is the request's own filter state; lookups go on in Conn.State.
+	// State is the request's filter state. [Exchange.FilterState] falls back to
+	// Conn.State for keys that it lacks.
 	State State
 
-	// Messages counts the gRPC messages that pass; nil when nobody does. Whoever sets it takes it back in Finish.
+	// GRPCMessages counts the gRPC messages of the request. It is nil if no
+	// filter counts them. The filter that sets it must clear it in Finish.
 	GRPCMessages *MessageCounts
 
 	locals    []localValue
@@ -59,18 +66,20 @@ func (x *Exchange) BodyLimit() int {
 // goroutine.
 func (x *Exchange) SetBodyLimit(bytes int) { x.bodyLimit = bytes }
 
-// Messages are the gRPC messages of one request so far. Requests are counted by one goroutine and responses by another.
+// MessageCounts holds the number of gRPC messages of one request so far.
+// Request and response messages are counted on different goroutines.
 type MessageCounts struct {
 	Requests, Responses atomic.Uint64
-	// Use changes before the counts begin to be those of another request. Who reads them beside the request's own goroutine looks at it
-	// afterwards.
+	// Generation changes before the counters are reused for another request. A
+	// reader on another goroutine must check it after reading the counters.
 	Generation atomic.Uint64
 }
 
-// local is what one filter keeps during a request.
+// A localValue is the per-request state of one filter.
 type localValue struct{ owner, value any }
 
-// Local returns what owner, a filter, keeps for this request; nil if nothing.
+// Local returns the value that the filter owner stored with [Exchange.SetLocal]
+// for this request, or nil if there is none.
 func (x *Exchange) Local(owner any) any {
 	for i := range x.locals {
 		if x.locals[i].owner == owner {
@@ -80,14 +89,16 @@ func (x *Exchange) Local(owner any) any {
 	return nil
 }
 
-// Forget takes back what filters have set for the request, which is over.
+// ResetLocals clears the values stored with SetLocal and the limit set with
+// SetBodyLimit. It is called when the request has ended.
 func (x *Exchange) ResetLocals() {
 	clear(x.locals)
 	x.locals, x.bodyLimit = x.locals[:0], 0
 }
 
-// SetLocal keeps value for owner until the request is over. Only Request, Response and Finish may call it, because a request's body
-// passes on a goroutine of its own.
+// SetLocal stores value for the filter owner until the request ends. A nil
+// value removes the entry. SetLocal may be called only from Request, Response
+// and Finish, because the request body is processed on another goroutine.
 func (x *Exchange) SetLocal(owner, value any) {
 	for i := range x.locals {
 		if x.locals[i].owner != owner {
@@ -108,43 +119,51 @@ func (x *Exchange) SetLocal(owner, value any) {
 	}
 }
 
-// Reply is an answer that the proxy gives itself.
+// A Reply is a local reply: a response that the proxy generates itself.
 type Reply struct {
 	Status int
 	Body   string
-	// Details is the response code detail.
+	// Details is the value of %RESPONSE_CODE_DETAILS%.
 	Details string
 	Flag    telemetry.Flag
-	// Cause is why the request fails, for the log of failures, if Status is an error and policy has not denied it. Why says more of it: the words
-	// of the filter, or of somebody else.
+	// Cause classifies the failure for the failure log. It applies if Status is
+	// an error and the request was not denied by policy. Reason adds an
+	// explanation from the filter or from an external service.
 	Cause  failures.Cause
 	Reason string
-	// GRPC is the grpc-status to use for gRPC requests when it is not the one that the HTTP status maps to.
+	// GRPCStatus, if set, is the grpc-status for gRPC requests. By default the
+	// grpc-status is derived from Status.
 	GRPCStatus telemetry.GRPCStatus
-	// Headers are added to the answer: name, value, name, value.
+	// Headers holds additional response headers as alternating names and
+	// values.
 	Headers []string
 }
 
-// Error makes a Reply what [Body.Data] returns to end a request.
+// Error implements the error interface, so that [BodyFilter.Data] can return a
+// Reply to end a request.
 func (r *Reply) Error() string { return r.Details }
 
-// Reply ends the request with r; the filter returns Stop.
+// Reply ends the request with the local reply r. It returns [Stop], which the
+// filter must return from Request.
 func (x *Exchange) Reply(r Reply) Action {
 	x.reply = r
 	return Stop
 }
 
-// Replied tells whether a filter has left a reply, for the exchange.
+// HasReply reports whether a filter has called [Exchange.Reply]. It is intended
+// for package exchange.
 func (x *Exchange) HasReply() bool { return x.reply.Status != 0 }
 
-// TakeReply returns the reply that a filter left, for the exchange.
+// TakeReply returns the local reply that a filter has set, and clears it. It is
+// intended for package exchange.
 func (x *Exchange) TakeReply() Reply {
 	r := x.reply
 	x.reply = Reply{}
 	return r
 }
 
-// FilterState looks a key up in the request's state, then in the connection's.
+// FilterState looks up key in the request's filter state, and then in the
+// connection's.
 func (x *Exchange) FilterState(key string) (string, bool) {
 	if v, ok := x.State.Get(key); ok {
 		return v, true

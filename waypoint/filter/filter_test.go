@@ -42,7 +42,9 @@ func TestCopySharedFollowsSharingMode(t *testing.T) {
 	}
 }
 
-// What a request has written hides what its connection has, shared or not.
+// TestRequestStateHidesConnState verifies that a request's filter state hides
+// the connection's entry with the same key, even if the request's entry is not
+// shared.
 func TestRequestStateHidesConnState(t *testing.T) {
 	var conn, request, inner State
 	conn.Set("of the connection", "1", SharedOnce)
@@ -146,12 +148,13 @@ func TestSetLocalKeepsValuePerFilter(t *testing.T) {
 	}
 }
 
-// peer is a connection whose peer may give up.
+// A fakeConn stores the callback passed to OnReset.
 type fakeConn struct{ onReset func(*message.ResetError) }
 
 func (p *fakeConn) OnReset(f func(*message.ResetError)) { p.onReset = f }
 
-// A denial holds the connection for its time, but not when its peer has left.
+// TestDenialWaitDelay verifies that WaitDelay blocks for the whole delay, but
+// returns early if the peer resets the connection.
 func TestDenialWaitDelay(t *testing.T) {
 	p := &fakeConn{}
 	start := time.Now()
@@ -170,10 +173,10 @@ func TestDenialWaitDelay(t *testing.T) {
 	}()
 	(<-listens)(nil)
 	<-held
-	(&Denial{}).WaitDelay(nil) // at once, whatever the connection
+	(&Denial{}).WaitDelay(nil) // returns without using the connection
 }
 
-// resets hands out what listens for the peer's end.
+// A resetCallbackChan receives each callback passed to its OnReset method.
 type resetCallbackChan chan func(*message.ResetError)
 
 func (r resetCallbackChan) OnReset(f func(*message.ResetError)) { r <- f }

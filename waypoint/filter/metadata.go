@@ -8,12 +8,15 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 )
 
-// Metadata is dynamic metadata: a struct per namespace (the filter that wrote it). The zero value is empty.
+// Metadata holds dynamic metadata, with one struct for each namespace. A
+// namespace is usually the name of the filter that wrote it. The zero value is
+// empty.
 //
-// Nearly all requests get two or three values and nobody reads them, so they are kept as a list; structs are made when somebody asks.
+// Almost all requests have two or three values that are never read. The values
+// are therefore stored in a flat list, and structs are built on demand.
 type Metadata struct {
 	values      []metadataEntry
-	structCache []namespaceStruct // made of values
+	structCache []namespaceStruct // built from values on demand
 }
 
 type metadataEntry struct {
@@ -26,10 +29,11 @@ type namespaceStruct struct {
 	s         *structpb.Struct
 }
 
-// keptValues is how many values Reset keeps the memory of: more than a chain's filters write.
+// maxRetainedValues is the largest capacity that Reset keeps for reuse. It
+// exceeds the number of values that a typical filter chain writes.
 const maxRetainedValues = 16
 
-// Reset empties m. It keeps its memory for the next request.
+// Reset clears m and keeps its memory for the next request.
 func (m *Metadata) Reset() {
 	if len(m.values) == 0 {
 		return
@@ -49,7 +53,8 @@ func (m *Metadata) CopyFrom(src *Metadata) {
 	m.values, m.structCache = append(m.values[:0], src.values...), nil
 }
 
-// Set writes one value. It is not copied: it may be shared by many requests, and nobody may change it.
+// Set stores v under key in namespace. v is not copied and may be shared by
+// many requests, so it must not be modified.
 func (m *Metadata) Set(namespace, key string, v *structpb.Value) {
 	m.structCache = nil
 	for i := range m.values {
@@ -61,19 +66,20 @@ func (m *Metadata) Set(namespace, key string, v *structpb.Value) {
 	m.values = append(m.values, metadataEntry{namespace, key, v})
 }
 
-// SetString writes one string.
+// SetString stores a string value under key in namespace.
 func (m *Metadata) SetString(namespace, key, value string) {
 	m.Set(namespace, key, structpb.NewStringValue(value))
 }
 
-// Merge writes all fields of s.
+// Merge stores all fields of s in namespace.
 func (m *Metadata) Merge(namespace string, s *structpb.Struct) {
 	for k, v := range s.GetFields() {
 		m.Set(namespace, k, v)
 	}
 }
 
-// Struct returns what is in a namespace, nil if nothing is. It is not to be changed, and does not change with later values.
+// Struct returns the values in namespace, or nil if there are none. The result
+// must not be modified, and does not reflect later changes to m.
 func (m *Metadata) Struct(namespace string) *structpb.Struct {
 	for i := range m.structCache {
 		if m.structCache[i].namespace == namespace {
@@ -97,7 +103,8 @@ func (m *Metadata) Struct(namespace string) *structpb.Struct {
 	return s
 }
 
-// Get walks path in a namespace; nil means absent. An empty path asks for the whole struct.
+// Get returns the value at path in namespace, or nil if there is none. If path
+// is empty, it returns the whole namespace as a struct.
 func (m *Metadata) Get(namespace string, path ...string) *structpb.Value {
 	if len(path) == 0 {
 		if s := m.Struct(namespace); s != nil {
@@ -113,7 +120,8 @@ func (m *Metadata) Get(namespace string, path ...string) *structpb.Value {
 	return nil
 }
 
-// Lookup implements telemetry.Metadata for the request's own metadata.
+// Lookup implements [telemetry.Metadata]. It returns nil for any source other
+// than the request.
 func (m *Metadata) Lookup(source telemetry.MetadataSource, namespace string, path []string) *structpb.Value {
 	if source != telemetry.MetadataRequest {
 		return nil
@@ -121,7 +129,7 @@ func (m *Metadata) Lookup(source telemetry.MetadataSource, namespace string, pat
 	return m.Get(namespace, path...)
 }
 
-// Namespaces implements telemetry.MetadataNamespaces.
+// Namespaces implements [telemetry.MetadataNamespaces].
 func (m *Metadata) Namespaces(yield func(namespace string, s *structpb.Struct) bool) {
 	for i := range m.values {
 		name := m.values[i].namespace
@@ -134,7 +142,8 @@ func (m *Metadata) Namespaces(yield func(namespace string, s *structpb.Struct) b
 	}
 }
 
-// Walk follows path through nested structs; nil means absent.
+// Walk returns the value at path in the nested struct s, or nil if there is
+// none.
 func Walk(s *structpb.Struct, path []string) *structpb.Value {
 	return walk(structpb.NewStructValue(s), path)
 }

@@ -1,12 +1,18 @@
 package filter
 
-// Pending is what a filter waits for, such as a plugin that is being fetched: when that is over, what the filter is part of is compiled again. A filter that waits has a
-// method Pending() *Pending, and so has the error that takes the place of one.
+// Pending describes a resource that a filter is waiting for, such as a plugin
+// that is being fetched. When the wait ends, the configuration that contains
+// the filter is compiled again. A waiting filter, or the error returned in its
+// place, has a method Pending() *Pending.
 type Pending struct {
-	// What is waited for, in words that complete "waits for".
+	// Description names the resource, in words that complete the phrase "waits
+	// for".
 	Description string
-	// Over tells whether it has come, or is known not to come for now. Any goroutine may call it.
+	// IsDone reports whether the resource has arrived or is known to be
+	// unavailable for now. It may be called from any goroutine.
 	IsDone func() bool
-	// Holds: a push that needs the filter waits for it, too, though not for ever. Otherwise something serves meanwhile.
+	// BlocksPush is true if a push that needs the filter also waits for the
+	// resource, for a limited time. Otherwise a substitute serves traffic in
+	// the meantime.
 	BlocksPush bool
 }

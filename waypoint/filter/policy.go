@@ -13,12 +13,13 @@ type Policy interface {
 	// headers, metadata or filter state that those filters could have written.
 	Reevaluate(x *Exchange, stale bool) (denial *Denial, certain bool)
 
-	// MarksRequests reports whether the filter also writes metadata that a later
-	// filter acts on, as it does for an AuthorizationPolicy with action CUSTOM.
+	// MarksRequests reports whether the filter also writes metadata that a
+	// later filter acts on, as it does for an AuthorizationPolicy with action
+	// CUSTOM.
 	MarksRequests() bool
 }
 
-// Passive wraps a filter whose type usually makes it a guard, but that only limits
-// or observes traffic. Changing it does not drain in-flight requests. The wrapped
-// filter sees only request headers.
+// Passive wraps a filter whose type usually makes it a guard, but that only
+// limits or observes traffic. Changing it does not drain in-flight requests.
+// The wrapped filter sees only request headers.
 type Passive struct{ HTTP }

@@ -11,14 +11,15 @@ type Budget interface {
 	Release(n int64)
 }
 
-// unreservedBytes is the part of each Reservation that is not taken from the
-// budget. It is one piece of a streamed body, so that filters that buffer
-// nothing keep working while others have exhausted the budget. Load shedding
-// limits the number of such requests.
+// unreservedBytes is the part of each Reservation that is not charged to the
+// budget. It is the size of one chunk of a streamed body, so that filters that
+// buffer nothing keep working while others have exhausted the budget. Load
+// shedding limits the number of such requests.
 const unreservedBytes = 32 << 10
 
 // A Reservation accounts for a buffer that grows and shrinks during a request.
-// It is safe for concurrent use, so the goroutines that carry bodies can use it.
+// It is safe for concurrent use, so the goroutines that carry bodies can use
+// it.
 type Reservation struct {
 	budget Budget
 
@@ -28,7 +29,7 @@ type Reservation struct {
 }
 
 // NewReservation returns an empty reservation. The caller must close it.
-// Filters use [Life.Reserve] instead.
+// Filters use [Callbacks.Reserve] instead.
 func NewReservation(b Budget) *Reservation { return &Reservation{budget: b} }
 
 // Resize sets the size of the reservation to n bytes. It returns false and
@@ -57,7 +58,8 @@ func (r *Reservation) resize(n int) bool {
 	return true
 }
 
-// Close releases the reservation. It cannot take from the budget afterwards.
+// Close releases the reservation. A closed reservation cannot reserve more of
+// the budget.
 func (r *Reservation) Close() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -1,16 +1,22 @@
 package filter
 
-// Switch is what a route says of whether a filter runs, where it has no configuration for it.
+// A RouteToggle is a per-route configuration that only enables or disables a
+// filter.
 type RouteToggle bool
 
-// Switchboard turns filters on and off, as the request's route says. It stands before the first filter of its chain and decides for all of them at once, as Envoy
-// does: a filter that leads a request to another route does not take it past what the first one has on.
+// A ToggleSet is an HTTP filter that enables or disables other filters
+// according to the request's route. It runs first in its chain and decides for
+// all filters together, as Envoy does. A filter that reroutes a request
+// therefore cannot bypass the filters that the original route enabled.
 type ToggleSet struct{ filters []*toggledFilter }
 
-// Name implements [HTTP]. No route configures a switchboard.
+// Name implements [HTTP]. It returns "", because a ToggleSet has no per-route
+// configuration.
 func (b *ToggleSet) Name() string { return "" }
 
-// Add returns f as a filter that routes turn on and off. on: it runs unless they say otherwise. To configure it is to turn it on.
+// Add returns a wrapper of f that routes can enable or disable. on determines
+// whether f runs by default. Any per-route configuration for f other than a
+// [RouteToggle] enables it.
 func (b *ToggleSet) Add(f HTTP, on bool) HTTP {
 	s := &toggledFilter{HTTP: f, enabledByDefault: on}
 	s.responder, _ = f.(Responder)
@@ -34,7 +40,7 @@ type toggledFilter struct {
 	enabledByDefault bool
 }
 
-// wanted tells whether the request's route has the filter on.
+// isEnabled reports whether the filter is enabled on the request's route.
 func (s *toggledFilter) isEnabled(x *Exchange) RouteToggle {
 	switch c := x.PerRoute(s.Name()).(type) {
 	case nil:
@@ -58,7 +64,8 @@ func (s *toggledFilter) Response(x *Exchange) {
 	}
 }
 
-// ResponseAlone implements [Bystander]. The request may have ended before the switchboard, too.
+// OnLocalReply implements [LocalReplyObserver]. It also handles requests that
+// ended before they reached the ToggleSet.
 func (s *toggledFilter) OnLocalReply(x *Exchange) {
 	on := x.Local(s)
 	if on == nil {
@@ -69,14 +76,15 @@ func (s *toggledFilter) OnLocalReply(x *Exchange) {
 	}
 }
 
-// Finish is for requests that were answered before the first filter, too.
+// Finish implements [Finisher]. It also runs for requests that received a local
+// reply before the first filter.
 func (s *toggledFilter) Finish(x *Exchange) {
 	if s.finisher != nil && x.Local(s) != RouteToggle(false) {
 		s.finisher.Finish(x)
 	}
 }
 
-// Policies implements [Enforcer].
+// Policies implements [PolicyEnforcer].
 func (s *toggledFilter) Policies() []string {
 	if e, ok := s.HTTP.(PolicyEnforcer); ok {
 		return e.Policies()

@@ -6,14 +6,17 @@ import (
 	"weak"
 )
 
-// Shared are things that filters have in common, by what makes them the same: each is there for as long as somebody holds it. So a push finds what the configuration before
-// it had. The zero value has none.
+// A WeakCache holds values that filters share by key. An entry exists only as
+// long as its value is referenced elsewhere. A filter that is compiled for a
+// push can thus reuse the state of the previous configuration. The zero value
+// is an empty cache.
 type WeakCache[K comparable, V any] struct {
 	mu      sync.Mutex
 	entries map[K]weak.Pointer[V]
 }
 
-// Get returns what there is for key, or else makes it.
+// GetOrCreate returns the value for key. If there is none, it calls create and
+// caches the result.
 func (s *WeakCache[K, V]) GetOrCreate(key K, create func() (*V, error)) (*V, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -42,13 +45,13 @@ func (s *WeakCache[K, V]) Find(key K) *V {
 func (s *WeakCache[K, V]) deleteIfCollected(key K) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.entries[key].Value() == nil { // else somebody has made it again
+	if s.entries[key].Value() == nil { // otherwise it has been created again
 		delete(s.entries, key)
 	}
 }
 
-// All yields the values that are still in use, in no order. yield must not call
-// methods of s.
+// All yields the values that are still in use, in no particular order. yield
+// must not call methods of s.
 func (s *WeakCache[K, V]) All(yield func(K, *V) bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -59,7 +62,8 @@ func (s *WeakCache[K, V]) All(yield func(K, *V) bool) {
 	}
 }
 
-// Len is how many there are, with those that have just been let go.
+// Len returns the number of entries, including any whose value has been
+// released but not yet removed.
 func (s *WeakCache[K, V]) Len() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()

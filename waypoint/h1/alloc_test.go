@@ -1,6 +1,7 @@
 //go:build !race
 
-// The race detector makes sync.Pool forget at random, so allocations are counted without it.
+// The race detector makes sync.Pool drop items at random, so allocations are
+// counted only without it.
 
 package h1
 
@@ -21,7 +22,8 @@ const sampleResponse = "HTTP/1.1 200 OK\r\nContent-Type: text/plain; charset=utf
 	"Mon, 23 Nov 2026 18:00:00 GMT\r\n" +
 	"Server: gunicorn\r\n\r\n"
 
-// loop is a pair of connections on which the same exchange comes again and again.
+// An exchangeLoop proxies the same exchange repeatedly between a downstream and
+// an upstream connection.
 type exchangeLoop struct {
 	server        *ServerConn
 	client        *ClientConn
@@ -38,7 +40,7 @@ type pollableConn struct{ memConn }
 
 func (p *pollableConn) Readable() bool { return len(p.in) > 0 }
 
-// Write forgets: the tape would grow for ever.
+// Write discards b, because the recorded output would grow without limit.
 func (p *pollableConn) Write(b []byte) (int, error) { p.writes++; return len(b), nil }
 
 func newExchangeLoop() *exchangeLoop {
@@ -82,10 +84,13 @@ func (l *exchangeLoop) runExchange(t testing.TB) {
 	}
 }
 
-// One exchange, read and written on both sides, costs the strings of its two heads, which are parts of a block that several heads share.
+// TestExchangeAllocatesLessThanOnce verifies that proxying one exchange
+// allocates only the strings of its two header blocks, which share an arena
+// with other messages.
 func TestExchangeAllocatesLessThanOnce(t *testing.T) {
 	l := newExchangeLoop()
-	if n := testing.AllocsPerRun(1000, func() { l.runExchange(t) }); n > 0 { // it is cut to an integer
+	// AllocsPerRun rounds down.
+	if n := testing.AllocsPerRun(1000, func() { l.runExchange(t) }); n > 0 {
 		t.Errorf("%v allocations for an exchange, want less than one", n)
 	}
 	if l.up.writes != l.down.writes || l.up.writes < 1000 {
@@ -93,7 +98,8 @@ func TestExchangeAllocatesLessThanOnce(t *testing.T) {
 	}
 }
 
-// BenchmarkExchange is a GET through both codecs: two heads parsed, two written, a body of 100 bytes.
+// BenchmarkExchange measures a GET through both codecs: two header blocks are
+// parsed, two are written, and a 100-byte body is copied.
 func BenchmarkExchange(b *testing.B) {
 	l := newExchangeLoop()
 	b.ReportAllocs()

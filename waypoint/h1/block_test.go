@@ -11,13 +11,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// blockTape is a tape that gives and takes blocks.
+// A blockConn is an in-memory connection that also reads and writes blocks.
 type blockConn struct {
 	memConn
 	rng           *rand.Rand
-	blocksRead    int // blocks
+	blocksRead    int
 	blocksWritten int
-	unfreedBlocks int // blocks that nobody has freed
+	unfreedBlocks int
 }
 
 type testBlock struct {
@@ -34,7 +34,7 @@ func (t *blockConn) ReadBlock(limit int64) (message.Block, error) {
 		return nil, io.EOF
 	}
 	if int64(n) > limit {
-		return nil, nil //nolint:nilnil // as the interface says
+		return nil, nil //nolint:nilnil // the caller falls back to Read
 	}
 	b := &testBlock{t.in[:n], t}
 	t.in = t.in[n:]
@@ -50,7 +50,8 @@ func (t *blockConn) WriteBlock(b message.Block) error {
 	return nil
 }
 
-// A body that passes in blocks is the body that passes in bytes, whatever frames it on either side.
+// TestBodyInBlocksIsUnchanged verifies that a body that is forwarded in blocks
+// arrives intact with every kind of framing.
 func TestBodyInBlocksIsUnchanged(t *testing.T) {
 	body := make([]byte, 100_000)
 	for i := range body {
@@ -67,7 +68,7 @@ func TestBodyInBlocksIsUnchanged(t *testing.T) {
 		"until the end":  "\r\n" + string(body),
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := rand.New(rand.NewPCG(3, 4)) //nolint:gosec // repeatable
+			r := rand.New(rand.NewPCG(3, 4)) // fixed seed
 			up := &blockConn{memConn: memConn{in: []byte("HTTP/1.1 200 OK\r\n" + response)}, rng: r}
 			down := &blockConn{memConn: memConn{in: []byte("GET / HTTP/1.1\r\nhost: a\r\n\r\n")}, rng: r}
 			cs := NewClientConn(up, Options{}).Stream()
@@ -97,7 +98,7 @@ func TestBodyInBlocksIsUnchanged(t *testing.T) {
 				t.Errorf("%d blocks were given, %d taken, %d never freed", up.blocksRead, down.blocksWritten,
 					up.unfreedBlocks)
 			}
-			// What went out is read back: the framing has to be right.
+			// Parse the output to verify its framing.
 			again := NewClientConn(&memConn{in: down.out}, Options{}).Stream()
 			if err := again.WriteHead(&message.Head{Method: "GET", Path: "/", Authority: "a"}, true); err != nil {
 				t.Fatal(err)
@@ -139,9 +140,10 @@ func copyBlocks(t *testing.T, dst, src message.Stream) {
 	}
 }
 
-// More than the content-length allows is refused in blocks as in bytes.
+// TestBlockBeyondContentLengthFails verifies that WriteBlock, like Write, fails
+// if it would exceed content-length.
 func TestBlockBeyondContentLengthFails(t *testing.T) {
-	c := &blockConn{rng: rand.New(rand.NewPCG(1, 1)), memConn: memConn{}} //nolint:gosec // not for secrets
+	c := &blockConn{rng: rand.New(rand.NewPCG(1, 1)), memConn: memConn{}} // fixed seed
 	s := NewClientConn(c, Options{}).Stream()
 	h := message.Head{Method: "POST", Path: "/", Authority: "a"}
 	h.Fields.Append("content-length", "10000")

@@ -9,20 +9,24 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// bufferSize holds nearly every head whole, and a small body with it.
+// bufferSize is the initial size of a buffer. It fits almost every header block
+// together with a small body.
 const bufferSize = 8 << 10
 
-// keepSize is the largest buffer that goes back to the pool: a few long heads must not make every buffer long.
+// maxPooledBufferSize is the size of the largest buffer that is returned to the
+// pool, so that a few large header blocks do not make all buffers large.
 const maxPooledBufferSize = 16 << 10
 
-// buffer holds bytes between the connection and the parser, or between the writer and the connection. data[pos:] is unread.
+// A buffer holds bytes between the connection and the parser or writer.
+// data[pos:] is the unread part.
 type buffer struct {
 	data  []byte
 	pos   int
-	lines []headerLine // of the head being parsed
+	lines []headerLine // of the header block being parsed
 }
 
-// buffers is shared by all connections: what one does not need at the moment, another uses.
+// bufferPool is shared by all connections, so that an idle connection does not
+// tie up a buffer.
 var bufferPool = sync.Pool{New: func() any { return &buffer{data: make([]byte, 0, bufferSize)} }}
 
 func getBuffer() *buffer { return bufferPool.Get().(*buffer) }
@@ -35,10 +39,11 @@ func putBuffer(b *buffer) {
 	bufferPool.Put(b)
 }
 
-// unread is what has come and was not taken yet.
+// unread returns the bytes that have been received but not yet consumed.
 func (b *buffer) unread() []byte { return b.data[b.pos:] }
 
-// growth is how much more memory fill will take: none while there is space, before or behind the unread bytes.
+// growthNeeded returns how many additional bytes fill will allocate. It returns
+// 0 if there is space before or after the unread bytes.
 func (b *buffer) growthNeeded() int64 {
 	if len(b.data) < cap(b.data) || b.pos > 0 {
 		return 0
@@ -46,7 +51,7 @@ func (b *buffer) growthNeeded() int64 {
 	return int64(cap(b.data))
 }
 
-// room makes space for at least one more byte after the unread ones.
+// ensureSpace makes space for at least one more byte after the unread bytes.
 func (b *buffer) ensureSpace() {
 	switch {
 	case len(b.data) < cap(b.data):
@@ -57,7 +62,7 @@ func (b *buffer) ensureSpace() {
 	}
 }
 
-// fill waits for more bytes from c.
+// fill blocks until it has read more bytes from c into the buffer.
 func (b *buffer) fill(c message.Conn) error {
 	b.ensureSpace()
 	n, err := readSome(c, b.data[len(b.data):cap(b.data)])
@@ -65,7 +70,9 @@ func (b *buffer) fill(c message.Conn) error {
 	return err
 }
 
-// readSome reads at least one byte or returns an error. An error that comes with bytes will come again without them.
+// readSome reads at least one byte or returns an error. It drops an error that
+// is returned together with data, because the next Read returns that error
+// again.
 func readSome(c message.Conn, p []byte) (int, error) {
 	for range 100 {
 		n, err := c.Read(p)
@@ -79,8 +86,11 @@ func readSome(c message.Conn, p []byte) (int, error) {
 	return 0, io.ErrNoProgress
 }
 
-// scan finds the empty line that ends a head or a trailer section, looking at each byte once however the bytes arrive.
-// seen is where it stopped last time. It fails on the first LF without CR: such a section may never end otherwise.
+// findSectionEnd returns the offset after the empty line that ends a header or
+// trailer section in b, or 0 if the section is incomplete. *scanPos records
+// where the search stopped, so that each byte is scanned only once across
+// calls. bareLF is true if it finds an LF without a CR, because such a section
+// might never end.
 func findSectionEnd(b []byte, scanPos *int) (end int, bareLF bool) {
 	for i := *scanPos; ; {
 		k := bytes.IndexByte(b[i:], '\n')
@@ -89,7 +99,7 @@ func findSectionEnd(b []byte, scanPos *int) (end int, bareLF bool) {
 			return 0, false
 		}
 		i += k
-		*scanPos = i // who asks again gets the same answer at once
+		*scanPos = i // a repeated call resumes at this LF
 		if i == 0 || b[i-1] != '\r' {
 			return 0, true
 		}
@@ -100,18 +110,24 @@ func findSectionEnd(b []byte, scanPos *int) (end int, bareLF bool) {
 	}
 }
 
-// textBlock is how much memory is taken at once for the text of heads: room for a dozen of them.
+// arenaSize is the size of one allocation for header strings. It fits about a
+// dozen header blocks.
 const arenaSize = 4 << 10
 
-// texts makes strings of heads. All names and values of a head are parts of one string, and the strings of several heads are parts
-// of one block, so that a head costs a fraction of an allocation. A block lives as long as somebody holds a part of it: whoever
-// keeps a name or a value for long clones it, which it had to do before for the rest of the head's sake.
+// A stringArena allocates the strings for several header blocks from one
+// buffer, so that each message costs only a fraction of an allocation. All
+// names and values of a message are substrings of its string.
+//
+// The buffer stays alive as long as any substring is referenced, so code that
+// retains a name or value for a long time must clone it.
 type stringArena struct{ b strings.Builder }
 
-// blocks are shared by all connections; a block that is begun goes on wherever the next head comes.
+// arenaPool is shared by all connections, so that any connection can use the
+// rest of a partly filled arena.
 var arenaPool = sync.Pool{New: func() any { return new(stringArena) }}
 
-// textOf returns p as a string that nobody changes.
+// arenaString returns a copy of p as a string. Small strings are allocated from
+// a pooled arena.
 func arenaString(p []byte) string {
 	if len(p) > arenaSize/4 {
 		return string(p)

@@ -9,7 +9,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A request and its answer pass from one connection to another with their names as each side is set to write them.
+// TestHeaderNameCase verifies that a proxied request and response use the
+// header name case that each connection is configured with.
 func TestHeaderNameCase(t *testing.T) {
 	const (
 		request  = "GET / HTTP/1.1\r\nHost: a\r\nX-FOO: 1\r\nx-foo: 2\r\nAccept: b\r\n\r\n"
@@ -17,8 +18,8 @@ func TestHeaderNameCase(t *testing.T) {
 	)
 	for _, c := range []struct {
 		name           string
-		server         header.CaseFormat // what is said of the client's connection
-		client         header.CaseFormat // … of the endpoint's
+		server         header.CaseFormat // format of the downstream connection
+		client         header.CaseFormat // format of the upstream connection
 		sent, received string
 	}{
 		{"lower case by default", header.CaseFormat{}, header.CaseFormat{},
@@ -63,7 +64,8 @@ func TestHeaderNameCase(t *testing.T) {
 	}
 }
 
-// Heads of answers may be a third longer than those of requests, or as long as the options say.
+// TestResponseHeaderLimits verifies the default limits of 80 KiB and 100
+// headers for responses, and that the options override them.
 func TestResponseHeaderLimits(t *testing.T) {
 	for _, c := range []struct {
 		name    string

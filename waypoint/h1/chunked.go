@@ -2,16 +2,17 @@ package h1
 
 import "github.com/gowaypoint/gowaypoint/waypoint/header"
 
-// chunks decodes the chunked coding (RFC 9112, 7.1) over whatever bytes are there. It is a value: a copy can look ahead.
+// A chunkDecoder incrementally decodes the chunked transfer coding (RFC 9112,
+// 7.1). It is a plain value, so a copy can be used to look ahead.
 //
-//	┌─ size line ──────────┐      ┌─ data ─┐
-//	1*HEXDIG [";" …] CR LF  ────► n bytes    CR LF ──► size line … size 0 ──► trailer section
+//	┌─ size line ──────────┐     ┌─ data ─┐
+//	1*HEXDIG [";" …] CR LF ────► n bytes CR LF ──► size line … size 0 ──► trailer section
 type chunkDecoder struct {
-	isResponse bool // the body is a response's; see afterDigits
+	isResponse bool // allows padding; see afterDigits
 	state      chunkState
-	remaining  int64 // data bytes of this chunk that were not taken yet
+	remaining  int64 // unconsumed data bytes of this chunk
 	digits     int
-	lineLen    int   // bytes of this size line
+	lineLen    int   // length of the current size line
 	overhead   int64 // see maxChunkOverhead
 }
 
@@ -20,17 +21,19 @@ type chunkState uint8
 const (
 	atSize      chunkState = iota // before the first digit
 	inSize                        // after a digit
-	inPadding                     // after white space behind the digits
+	inPadding                     // after whitespace following the digits
 	inExtension                   // in an extension, which is dropped
 	atSizeLF                      // after the CR of the size line
-	inData                        // left > 0
+	inData                        // remaining > 0
 	atDataCR                      // after the data
 	atDataLF                      //
-	inTrailers                    // after the last chunk's line; the section is not for this decoder
+	inTrailers                    // after the last chunk; the caller continues
 )
 
-// next takes the framing bytes at the front of b, and up to most bytes of the data behind them. Without data, the trailer section comes
-// (inTrailers), or more bytes are needed.
+// next consumes the framing bytes at the start of b, and returns up to maxData
+// bytes of the chunk data that follows, along with the rest of b. If data is
+// empty, either the trailer section has been reached (inTrailers) or more input
+// is needed.
 func (d *chunkDecoder) next(b []byte, maxData int) (data, rest []byte, err error) {
 	for ; d.state != inData; b = b[1:] {
 		if len(b) == 0 || d.state == inTrailers {
@@ -45,7 +48,7 @@ func (d *chunkDecoder) next(b []byte, maxData int) (data, rest []byte, err error
 	return b[:n], b[n:], nil
 }
 
-// take says that n data bytes were taken.
+// consume records that n bytes of chunk data have been read.
 func (d *chunkDecoder) consume(n int) {
 	if d.remaining -= int64(n); d.remaining == 0 {
 		d.state = atDataCR
@@ -61,7 +64,7 @@ func (d *chunkDecoder) step(c byte) error {
 	switch d.state {
 	case atSize, inSize:
 		if v := header.Unhex(c); v < 16 {
-			if d.digits++; d.digits > 15 { // the sixteenth could make a negative number
+			if d.digits++; d.digits > 15 { // a 16th digit could overflow int64
 				return badRequest("a chunk size is too long")
 			}
 			d.remaining = d.remaining<<4 | int64(v)
@@ -103,9 +106,10 @@ func (d *chunkDecoder) afterDigits(c byte) error {
 	case c == ';':
 		d.state = inExtension
 	case isSpace(c) && d.isResponse:
-		d.state = inPadding // old servers fill the size up to a fixed width
+		d.state = inPadding // old servers pad the size to a fixed width
 	case isSpace(c):
-		// RFC 9112, 7.1.1 has it as "bad white space" before a semicolon; parsers differ, and no client sends it.
+		// RFC 9112, 7.1.1 allows "bad whitespace" before a semicolon, but
+		// parsers disagree about it and no client sends it.
 		return badRequest("invalid whitespace after a chunk size")
 	default:
 		return badRequest("a chunk size is not hexadecimal")

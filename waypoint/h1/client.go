@@ -7,44 +7,52 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// Poller is a connection that can tell without waiting whether Read would return at once: with bytes, the end or an error.
+// A Poller is a connection that can report, without blocking, whether Read
+// would return immediately with data, EOF or an error.
 //
-// A client connection is used again only if it is a Poller: bytes that came while nobody asked, and were then taken for the
-// answer to the next client's request, would hand one client another's data.
+// A [ClientConn] is reused only if its connection is a Poller. Otherwise
+// unsolicited bytes could be mistaken for the response to the next request,
+// which would leak one client's data to another.
 type Poller interface {
 	Readable() bool
 }
 
-// Waiter is a connection that can wait until Read would not block: nil if there are bytes, or the error that Read would return.
-// Whoever waits then needs no buffer for what it waits for.
+// A Waiter is a connection that can wait until Read would not block, so that
+// the caller needs no buffer while it waits. Await returns nil if data is
+// available, or else the error that Read would return.
 type Waiter interface {
 	Await() error
 }
 
-// ClientConn is a connection to a backend, and the stream of one exchange after the other on it. It belongs to one goroutine between exchanges.
+// A ClientConn is an upstream HTTP/1.1 connection. It is also the
+// [message.Stream] for its current exchange. Between exchanges it belongs to
+// one goroutine.
 type ClientConn struct {
 	stream
 	request      requestInfo
-	interimCount int  // informational heads of this exchange
-	used         bool // there was an exchange
+	interimCount int  // 1xx responses in this exchange
+	used         bool // at least one exchange was started
 }
 
-// NewClientConn takes over a connection.
+// NewClientConn returns a ClientConn that takes ownership of c.
 func NewClientConn(c message.Conn, o Options) *ClientConn {
 	s := &ClientConn{}
 	s.init(c, &o, defaultMaxResponseHeaderBytes)
 	return s
 }
 
-// Stream begins an exchange. It is the same object each time; call Reusable before.
+// Stream starts an exchange and returns its stream, which is the same object
+// each time. Call [ClientConn.Reusable] first.
 func (s *ClientConn) Stream() message.Stream {
 	s.begin()
 	s.request, s.interimCount, s.used = requestInfo{}, 0, true
 	return s
 }
 
-// Reusable tells whether a (further) exchange can begin: the last one is complete on both sides, neither side wants to close,
-// and nothing came since. It may be asked again when the connection has been idle; the answer changes when the backend closes.
+// Reusable reports whether a new exchange can start. That requires that the
+// previous exchange is complete in both directions, neither side has requested
+// a close, and no data has arrived since. Call it again after the connection
+// has been idle, because the backend may have closed it.
 func (s *ClientConn) Reusable() bool {
 	if s.resetErr.Load() != nil || s.in.buf != nil || s.used && (!s.keepAlive || !s.Complete()) {
 		return false
@@ -56,18 +64,25 @@ func (s *ClientConn) Reusable() bool {
 	return !p.Readable()
 }
 
-// EndExchange gives back the memory of the exchange that is over, when nobody uses its stream any more.
+// EndExchange releases the memory reserved for the finished exchange. Its
+// stream must no longer be in use.
 func (s *ClientConn) EndExchange() { s.in.releaseBudget() }
 
-// Complete tells whether the last exchange is over in order, on both sides: then the connection can be closed, and need not be reset.
+// Complete reports whether the last exchange completed normally in both
+// directions. If so, the connection can be closed gracefully and need not be
+// reset.
 func (s *ClientConn) Complete() bool {
 	return s.resetErr.Load() == nil && s.isComplete() && s.out.err == nil
 }
 
-// WriteHead writes the request head: with path as the target, or the authority for CONNECT, and the authority as Host. It
-// waits for the body unless end, or unless another protocol or a 100 is asked for: then the backend's word comes first. A head
-// that cannot be sent is an error, and nothing is sent. An extended CONNECT (HTTP/2's form of Upgrade,
-// RFC 8441) becomes a GET with Upgrade, as in Envoy.
+// WriteHead writes the request headers. The target is h.Path, or h.Authority
+// for CONNECT, and Host is h.Authority. As in Envoy, an extended CONNECT (the
+// HTTP/2 form of an upgrade, RFC 8441) is sent as a GET with Upgrade.
+//
+// The headers are buffered until the body is written. They are sent immediately
+// if end is true, or if the backend must respond first because of an upgrade or
+// an Expect header. If the headers are invalid, WriteHead sends nothing and
+// returns an error.
 func (s *ClientConn) WriteHead(h *message.Head, end bool) error {
 	if err := s.localResetErr(); err != nil {
 		return err
@@ -127,7 +142,8 @@ func (s *ClientConn) WriteHead(h *message.Head, end bool) error {
 	return s.explainError(w.finishHeaders(&hw, n, end || h.Fields.Has(header.Expect)))
 }
 
-// bodiless are the methods whose requests need not say that they have no body; the list is Envoy's.
+// isBodilessMethod reports whether a request with this method and no body may
+// omit "content-length: 0". The list is the same as Envoy's.
 func isBodilessMethod(method string) bool {
 	switch method {
 	case "GET", "HEAD", "DELETE", "TRACE", "CONNECT":
@@ -136,12 +152,17 @@ func isBodilessMethod(method string) bool {
 	return false
 }
 
-// ReadHead waits for the next response head: informational ones first. If the connection ends before the first byte
-// of a response, the error is a *message.ResetError with Lost set and io.EOF as its cause: the backend may have closed an
-// idle connection as the request was on its way. io.ErrUnexpectedEOF as the cause: it ended later.
+// ReadHead waits for the next response headers. Informational responses arrive
+// first.
 //
-// A *message.Malformed has Status 502. After a 101, or a 2xx to CONNECT, Read and Write carry raw bytes; do not write
-// while this call switches.
+// If the connection closes before the first byte of a response, the error is a
+// [*message.ResetError] with ConnLost set and io.EOF as its cause. The backend
+// may then have closed an idle connection while the request was in transit. If
+// the connection closes later, the cause is io.ErrUnexpectedEOF. A
+// [*message.MalformedError] has Status 502.
+//
+// After a 101 response, or a 2xx response to CONNECT, Read and Write carry raw
+// bytes. The caller must not write while ReadHead makes that switch.
 func (s *ClientConn) ReadHead(h *message.Head) (end bool, err error) {
 	h.Reset()
 	if err = s.localResetErr(); err != nil {
@@ -186,18 +207,23 @@ func (s *ClientConn) ReadHead(h *message.Head) (end bool, err error) {
 	return end, nil
 }
 
-// TLSRecord ends the reason of an answer that is one of TLS: mostly an alert, of a server that wants a handshake and not a request.
+// TLSRecordReason is the [message.MalformedError] reason for a response that is
+// a TLS record. It is usually an alert from a server that expected a TLS
+// handshake.
 const TLSRecordReason = "received a TLS record instead of HTTP"
 
 func looksLikeTLS(b []byte) bool { return len(b) > 1 && (b[0] == 21 || b[0] == 22) && b[1] == 3 }
 
-// firstStatusLine refuses an answer whose first line, already there, is none: the rest may never come.
+// checkStatusLine validates the first line of an incomplete response, so that
+// an invalid response is rejected without waiting for headers that may never
+// arrive.
 func checkStatusLine(u []byte) error {
 	_, _, err := parseStatusLine(u)
 	return err
 }
 
-// Read is [message.Stream.Read]; what is malformed has Status 502.
+// Read implements [message.Stream.Read]. The error for a malformed body has
+// Status 502.
 func (s *ClientConn) Read(p []byte) (int, error) {
 	n, err := s.stream.Read(p)
 	if err != nil && err != io.EOF {

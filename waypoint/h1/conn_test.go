@@ -9,10 +9,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// tcp is a real TCP connection as a message.Conn and a Poller.
+// A tcpConn adapts a real TCP connection to [message.Conn] and [Poller].
 type tcpConn struct {
 	*net.TCPConn
-	maxRead int // if not 0, at most so many bytes are read at once
+	maxRead int // bytes per Read; 0 for no limit
 	mu      sync.Mutex
 	onReset func(*message.ResetError)
 }
@@ -37,7 +37,8 @@ func (t *tcpConn) OnReset(f func(*message.ResetError)) {
 	t.onReset = f
 }
 
-// reset does what an HTTP/2 engine does when RST_STREAM comes.
+// simulateReset calls the OnReset callback, as an HTTP/2 stream does when it
+// receives RST_STREAM.
 func (t *tcpConn) simulateReset(e *message.ResetError) {
 	t.mu.Lock()
 	f := t.onReset
@@ -48,7 +49,8 @@ func (t *tcpConn) simulateReset(e *message.ResetError) {
 
 func (t *tcpConn) Readable() bool { return Poll(t.TCPConn) }
 
-// pair is a connection: our side and the peer's.
+// newTCPPair returns both ends of a loopback TCP connection: the side under
+// test, and its peer.
 func newTCPPair(t testing.TB) (*tcpConn, *net.TCPConn) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -68,7 +70,8 @@ func newTCPPair(t testing.TB) (*tcpConn, *net.TCPConn) {
 	return &tcpConn{TCPConn: local.(*net.TCPConn)}, peer.(*net.TCPConn)
 }
 
-// tape is a connection in memory, for benchmarks and fuzzing: it reads in, and counts writes into out.
+// A memConn is an in-memory connection for tests, benchmarks and fuzzing. It
+// reads from in, appends writes to out, and counts the writes.
 type memConn struct {
 	in       []byte
 	maxRead  int

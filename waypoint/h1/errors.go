@@ -31,12 +31,15 @@ func newMalformedError(status int, details, reason string) *message.MalformedErr
 	return &message.MalformedError{Status: status, Details: details, Reason: reason}
 }
 
-// bad is a request that breaks the grammar.
+// badRequest returns the 400 error for a message that violates the HTTP
+// grammar.
 func badRequest(reason string) *message.MalformedError {
 	return newMalformedError(http.StatusBadRequest, detailCodec, reason)
 }
 
-// fromUpstream turns the verdict on a response into what the client gets for it: the fault is not the client's.
+// asBadGateway changes the status of a malformed-message error to 502, because
+// a malformed upstream response is not the client's fault. Other errors are
+// returned unchanged.
 func asBadGateway(err error) error {
 	m := message.AsMalformed(err)
 	if m == nil {
@@ -45,7 +48,7 @@ func asBadGateway(err error) error {
 	return &message.MalformedError{Status: http.StatusBadGateway, Details: m.Details, Reason: m.Reason}
 }
 
-// lost is a transport error, as a ResetError.
+// connLostError converts a transport error to a [*message.ResetError].
 func connLostError(err error) error {
 	if r, ok := errors.AsType[*message.ResetError](err); ok {
 		return r
@@ -53,7 +56,9 @@ func connLostError(err error) error {
 	return &message.ResetError{Code: message.ConnectError, ConnLost: true, Cause: err}
 }
 
-// cutOff is a transport error inside a message: io.ErrUnexpectedEOF is among its causes.
+// truncatedError converts a transport error in the middle of a message to a
+// [*message.ResetError] that wraps io.ErrUnexpectedEOF. A malformed-message
+// error is returned unchanged.
 func truncatedError(err error) error {
 	switch {
 	case err == io.EOF:
@@ -64,7 +69,8 @@ func truncatedError(err error) error {
 	return connLostError(fmt.Errorf("%w: %w", io.ErrUnexpectedEOF, err))
 }
 
-// Misuse of a writer by our own code: the message could not be framed as its head says.
+// Errors for incorrect use of a writer by the proxy itself, which would produce
+// a message that does not match its framing.
 var (
 	errNoHeaders          = errors.New("h1: body written before headers")
 	errHeadersAlreadySent = errors.New("h1: headers written after the final headers")

@@ -16,10 +16,13 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the expectations in testdata")
 
-// TestFixtures reads testdata/*.txt. A case is a title ("## …"), prose, the options ("with …"), the bytes that arrive ("> …" is
-// a line with CRLF, ">> …" is without; both may have Go escapes), "----", and what was understood.
+// TestParserFixtures runs the cases in testdata/*.txt. A case consists of a
+// title ("## ..."), a description, options ("with ..."), the input, "----" and
+// the expected result. In the input, "> ..." is a line with CRLF and ">> ..."
+// is a line without it. Both may contain Go escapes.
 //
-// Each case arrives twice over a real socket: at once, and byte by byte. Both must be understood alike.
+// Each input is sent over a real socket, and must give the same result whether
+// it is read all at once or byte by byte.
 func TestParserFixtures(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
@@ -64,7 +67,8 @@ func runFixtureFile(t *testing.T, file string) {
 	}
 }
 
-// verdicts leaves out why a message was refused: with one byte at a time another reason may be seen first.
+// stripRejectionReasons removes the reason from each rejection in out, because
+// reading byte by byte may detect a different error first.
 func stripRejectionReasons(out string) string {
 	lines := strings.Split(out, "\n")
 	for i, l := range lines {
@@ -102,16 +106,19 @@ func fixtureOptions(with string) (o Options) {
 	return o
 }
 
-// gathered is an option of readRequests: see gather.
+// incrementalOption is the fixture option that makes readRequests use
+// awaitHeaders.
 const incrementalOption = "gathered "
 
-// gather waits for a head as a server does that has thousands of connections.
+// awaitHeaders waits for request headers with HeadersReady and ReadMore, as a
+// server with thousands of connections does.
 func awaitHeaders(c *ServerConn) {
-	for !c.HeadersReady() && c.ReadMore() { //nolint:revive // there is nothing else to do
+	for !c.HeadersReady() && c.ReadMore() { //nolint:revive // the condition does all the work
 	}
 }
 
-// readRequests serves what arrives, answering each request with 200, and tells what it understood.
+// readRequests serves the requests in the input, responds to each with 200, and
+// returns a description of the parsed requests.
 func readRequests(t *testing.T, in []byte, with string, step int) string {
 	local, peer := newTCPPair(t)
 	local.maxRead = step
@@ -157,7 +164,8 @@ func readRequests(t *testing.T, in []byte, with string, step int) string {
 	}
 }
 
-// readResponse sends a request and tells what it understood of the answer.
+// readResponse sends a request, receives the input as its response, and returns
+// a description of the parsed response.
 func readResponse(t *testing.T, in []byte, with string, step int) string {
 	local, peer := newTCPPair(t)
 	local.maxRead = step
@@ -203,7 +211,7 @@ func readResponse(t *testing.T, in []byte, with string, step int) string {
 	cs := s.(*ClientConn)
 	again := cs.keepAlive && cs.isComplete() && cs.in.buf == nil
 	if again {
-		n, err := local.TCPConn.Read(make([]byte, 1)) // what Readable would find, the end apart
+		n, err := local.TCPConn.Read(make([]byte, 1)) // like Readable, but ignoring EOF
 		again = n == 0 && err == io.EOF
 	}
 	fmt.Fprintf(&out, "complete %v, the connection may be used again %v\n", cs.in.done.Load(), again)
@@ -250,7 +258,8 @@ func describeError(out *strings.Builder, err error) {
 
 type checkedReader struct{ message.Stream }
 
-// Read checks on the way that Buffered told the truth about what follows.
+// Read returns an error if the stream's Buffered result does not match the data
+// that it reads.
 func (r checkedReader) Read(p []byte) (int, error) {
 	want, complete := r.Buffered()
 	n, err := r.Stream.Read(p)

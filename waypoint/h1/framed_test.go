@@ -9,7 +9,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// frames notes what is written as one.
+// A frameRecorder is a connection that records each write as one frame.
 type frameRecorder struct {
 	blockConn
 	frames []string
@@ -25,7 +25,9 @@ func (f *frameRecorder) WriteFramed(before, p []byte, b message.Block, after []b
 
 func (f *frameRecorder) Write(p []byte) (int, error) { return len(p), f.WriteFramed(nil, p, nil, nil) }
 
-// A chunk leaves as one frame: its size, its data and its line end, and before the first one the head.
+// TestChunkIsWrittenAsOneFrame verifies that a chunk's size line, data and CRLF
+// are written as one frame, which for the first chunk also includes the
+// headers.
 func TestChunkIsWrittenAsOneFrame(t *testing.T) {
 	f := &frameRecorder{
 		blockConn: blockConn{

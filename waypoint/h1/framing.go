@@ -9,7 +9,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// bodyKind is how a message's end is known (RFC 9112, 6.3).
+// bodyKind specifies how the end of a message body is determined (RFC 9112,
+// 6.3).
 type bodyKind uint8
 
 const (
@@ -17,35 +18,38 @@ const (
 	fixedLength          // Content-Length
 	chunked
 	untilEOF      // the rest of the connection
-	rawBytes      // the rest of the connection, no longer HTTP
-	discardedBody // written only: a body that must not be sent (HEAD, 204, 304)
+	rawBytes      // the rest of the connection, not HTTP
+	discardedBody // write side only: HEAD, 204 and 304
 )
 
-// framing is what a head says of the message around it.
+// framing describes how a message is delimited, as determined from its headers.
 type framing struct {
 	kind            bodyKind
 	length          int64
 	version         message.Version
-	keepAlive       bool // the connection may carry another message after this one
+	keepAlive       bool // another message may follow
 	expectsContinue bool // Expect: 100-continue
-	isResponse      bool // it is a response's
+	isResponse      bool
 }
 
-// collected is what the field lines say about framing and routing, gathered while they become header.Fields.
+// A headerSummary accumulates the headers that determine framing and routing,
+// while the header lines are converted to [header.Fields].
 type headerSummary struct {
 	connectionOptions
 	hostCount, lengthCount, codingCount, upgradeCount int
 	host, length, coding, upgrade                     string
-	connectionValue                                   string // the values of Connection
+	connectionValue                                   string // all Connection values, joined
 	acceptsTrailers                                   bool
 }
 
-// read takes the fields of a whole head, b, into h, whose names it puts into lower case, and returns the head's text. size is what of the first line counts.
+// parseHeaders parses the header lines of the complete header block b into h,
+// with lower-case names, and returns the block as a string. size is the number
+// of bytes that the first line counts toward the limit.
 func (c *headerSummary) parseHeaders(
 	b []byte, buf *buffer, size int, h *message.Head, l *Options,
 ) (text string, err error) {
 	original := ""
-	if l.Case.Preserve { // the case of names
+	if l.Case.Preserve { // save the original case of the names
 		original = string(b)
 	}
 	buf.lines, err = parseHeaderLines(b, bytes.IndexByte(b, '\n')+1, buf.lines[:0], size, l)
@@ -62,8 +66,9 @@ func (c *headerSummary) parseHeaders(
 	return text, c.collect(text, buf.lines, &h.Fields)
 }
 
-// collect puts the lines of text into f, without those that are about the connection. It refuses repetitions whose meaning
-// depends on the reader.
+// collect adds the header lines of text to f, except for connection-specific
+// headers. It rejects repeated headers that implementations could interpret
+// differently.
 func (c *headerSummary) collect(text string, lines []headerLine, f *header.Fields) error {
 	for _, l := range lines {
 		name, value := text[l.nameStart:l.nameEnd], text[l.valueStart:l.valueEnd]
@@ -83,7 +88,9 @@ func (c *headerSummary) collect(text string, lines []headerLine, f *header.Field
 				c.connectionValue += ","
 			}
 			c.connectionValue += value
-		case header.ProxyConnection: // not a standard field: it nominates nothing (Envoy the same)
+		case header.ProxyConnection:
+			// This nonstandard header cannot list other headers for removal, as
+			// in Envoy.
 			c.close = c.close || hasToken(value, "close")
 		case header.KeepAlive:
 		case header.Upgrade:
@@ -106,15 +113,19 @@ func (c *headerSummary) collect(text string, lines []headerLine, f *header.Field
 		}
 	}
 	if !c.connectionOptions.upgrade {
-		c.upgrade, c.upgradeCount = "", 0 // Upgrade is for this connection only, and must be named (RFC 9110, 7.8)
+		// Upgrade is hop-by-hop, and is valid only if Connection lists it (RFC
+		// 9110, 7.8).
+		c.upgrade, c.upgradeCount = "", 0
 	}
-	if c.upgradeCount > 1 && !c.isResponse { // an answer may list what else its server speaks
+	// A response may list other protocols that its server supports.
+	if c.upgradeCount > 1 && !c.isResponse {
 		return badRequest("multiple Upgrade headers")
 	}
 	return nil
 }
 
-// frame decides how the body ends, as far as requests and responses agree.
+// bodyFraming determines how the body is delimited, using the rules that apply
+// to both requests and responses.
 func (c *headerSummary) bodyFraming(v message.Version) (kind bodyKind, length int64, err error) {
 	switch {
 	case c.codingCount > 0 && c.lengthCount > 0:
@@ -128,7 +139,8 @@ func (c *headerSummary) bodyFraming(v message.Version) (kind bodyKind, length in
 	case c.codingCount == 1:
 		return chunked, 0, nil
 	case c.lengthCount > 1:
-		return 0, 0, badRequest("multiple Content-Length headers") // equal values, too: Envoy
+		// Even if they are equal, as in Envoy.
+		return 0, 0, badRequest("multiple Content-Length headers")
 	case c.lengthCount == 1:
 		n, ok := header.ParseContentLength(c.length)
 		if !ok {

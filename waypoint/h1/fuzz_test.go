@@ -17,7 +17,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// seed adds the bytes of the fixtures in files that match.
+// addFixtureSeeds adds the inputs of all fixture files whose name contains
+// match to the seed corpus.
 func addFixtureSeeds(f *testing.F, match string) {
 	files, _ := filepath.Glob("testdata/*.txt")
 	for _, file := range files {
@@ -33,7 +34,8 @@ func addFixtureSeeds(f *testing.F, match string) {
 	}
 }
 
-// heard is all that was understood of a connection's bytes.
+// describeRequests parses all requests from the input, step bytes at a time,
+// and returns a description of them.
 func describeRequests(in []byte, step int, o Options) string {
 	var out strings.Builder
 	sc := newServerConn(&memConn{in: in, maxRead: step}, o)
@@ -67,8 +69,9 @@ func describeRequests(in []byte, step int, o Options) string {
 	}
 }
 
-// FuzzRequests: whatever comes is understood alike in one piece and in small ones, and what was accepted is forwarded as a
-// message that is understood as the same.
+// FuzzRequests verifies that any input is parsed the same whether it arrives at
+// once or in small reads. It also verifies that an accepted request has the
+// same meaning after it has been forwarded and parsed again.
 func FuzzRequests(f *testing.F) {
 	addFixtureSeeds(f, "")
 	f.Fuzz(func(t *testing.T, in []byte) {
@@ -100,11 +103,11 @@ func FuzzRequests(f *testing.F) {
 		if _, err = s.ReadHead(&again); err != nil {
 			t.Fatalf("what was sent on is refused: %v\n%q", err, wire.out)
 		}
-		h.Scheme = "" // is not sent
+		h.Scheme = "" // the scheme is not forwarded
 		if n, err := declaredLength(&h.Fields); err == nil && n >= 0 {
-			h.Fields.Set(header.ContentLength, fmt.Sprint(n)) // is sent without leading zeros
+			h.Fields.Set(header.ContentLength, fmt.Sprint(n)) // forwarded without leading zeros
 		} else if end && !isBodilessMethod(h.Method) {
-			h.Fields.Set(header.ContentLength, "0") // is added
+			h.Fields.Set(header.ContentLength, "0") // added by the writer
 		}
 		slices.SortStableFunc(h.Fields.All(), compareByName)
 		slices.SortStableFunc(again.Fields.All(), compareByName)
@@ -120,14 +123,16 @@ func FuzzRequests(f *testing.F) {
 
 func compareByName(a, b header.Field) int { return strings.Compare(a.Name, b.Name) }
 
-// FuzzAgainstNetHTTP: what we accept, Go's server accepts with the same meaning. (Not the reverse: it takes bare LF and more.)
+// FuzzAgainstNetHTTP verifies that net/http accepts every request that this
+// package accepts, with the same meaning. The reverse is not true, because
+// net/http accepts bare LF and more.
 func FuzzAgainstNetHTTP(f *testing.F) {
 	addFixtureSeeds(f, "")
 	f.Fuzz(func(t *testing.T, in []byte) {
 		sc := newServerConn(&memConn{in: in}, Options{})
 		stdReader := bufio.NewReader(bytes.NewReader(in))
 		if bytes.HasPrefix(in, []byte("\r\n")) {
-			return // Go's parser does not skip the empty line
+			return // net/http does not skip the empty line
 		}
 		for {
 			s, err := sc.Next()
@@ -140,7 +145,9 @@ func FuzzAgainstNetHTTP(f *testing.F) {
 				return
 			}
 			if mayBeInvalidURL(h.Path) {
-				return // Go wants targets to be valid URLs; we, like Envoy, visible ASCII
+				// net/http requires a valid URL, while this package, like
+				// Envoy, requires only visible ASCII.
+				return
 			}
 			r, err := http.ReadRequest(stdReader)
 			if err != nil {
@@ -161,7 +168,9 @@ func FuzzAgainstNetHTTP(f *testing.F) {
 			want, wantErr := io.ReadAll(r.Body)
 			if err == nil && wantErr != nil {
 				if strings.Contains(wantErr.Error(), "trailer") {
-					return // Go refuses some names in trailers that we drop
+					// net/http rejects some trailer names that this package
+					// drops.
+					return
 				}
 				t.Fatalf("body %q, Go %q, %v\n%q", body, want, wantErr, in)
 			}
@@ -179,12 +188,15 @@ func FuzzAgainstNetHTTP(f *testing.F) {
 	})
 }
 
-// badURL tells whether Go's URL parser may refuse a path that we take.
+// mayBeInvalidURL reports whether Go's URL parser may reject the path p, which
+// this package accepts.
 func mayBeInvalidURL(p string) bool {
 	return strings.ContainsAny(p, "%#[]^|{}\"<>\\`") || strings.HasPrefix(p, "//")
 }
 
-// FuzzResponses: as FuzzRequests, for answers; and Go's client understands what we accept in the same way.
+// FuzzResponses verifies that a response is parsed the same whether it arrives
+// at once or in small reads, and that net/http parses every accepted response
+// the same way.
 func FuzzResponses(f *testing.F) {
 	addFixtureSeeds(f, "response")
 	f.Fuzz(func(t *testing.T, in []byte) {
@@ -241,7 +253,8 @@ func FuzzResponses(f *testing.F) {
 	})
 }
 
-// FuzzChunks: the decoder gives the same for every way to cut its input, and what it gives is part of the input.
+// FuzzChunks verifies that the chunk decoder gives the same result regardless
+// of how its input is split.
 func FuzzChunks(f *testing.F) {
 	f.Add([]byte("5;x=y\r\nhello\r\n0\r\n\r\n"), uint8(1))
 	f.Add([]byte("1\r\nx\r\n1\r\ny\r\n0\r\nA: b\r\n\r\n"), uint8(7))

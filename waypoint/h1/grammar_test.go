@@ -22,7 +22,8 @@ func TestValidAuthority(t *testing.T) {
 	}
 }
 
-// understood is what becomes of a request: its scheme, authority and path and its fields, or why it is refused.
+// describeRequest parses a request in which "|" is CRLF. It returns the scheme,
+// authority, path and headers, or the reason for rejecting the request.
 func describeRequest(t *testing.T, head string) string {
 	t.Helper()
 	s, err := newServerConn(&memConn{in: []byte(strings.ReplaceAll(head+"||", "|", "\r\n"))}, Options{}).Next()
@@ -103,13 +104,15 @@ func TestParseStatusLine(t *testing.T) {
 	}
 }
 
-// Each limit of the chunked coding admits what is at it, and refuses one more.
+// TestChunkedCodingLimits verifies that each limit of the chunked coding
+// accepts input exactly at the limit and rejects one byte more.
 func TestChunkedCodingLimits(t *testing.T) {
-	line := func(n int) string { return "1;" + strings.Repeat("e", n-len("1;\r")) + "\r\nx\r\n" } // costs n-18
+	// The overhead is n-18.
+	line := func(n int) string { return "1;" + strings.Repeat("e", n-len("1;\r")) + "\r\nx\r\n" }
 	full := strings.Repeat(line(1018), 16)
 	for _, c := range []struct {
 		name, body string
-		size       int64 // -1: refused
+		size       int64 // -1 if the body is rejected
 	}{
 		{"the longest line, twice", line(1024) + line(1024), 2},
 		{"a longer one", line(1025), -1},
@@ -141,7 +144,8 @@ func TestChunkedCodingLimits(t *testing.T) {
 	}
 }
 
-// The texts of heads share blocks of memory, and none is changed by those after it.
+// TestArenaStringsAreImmutable verifies that strings that share an arena are
+// not changed by later allocations.
 func TestArenaStringsAreImmutable(t *testing.T) {
 	var got, want []string
 	for n := range 300 {

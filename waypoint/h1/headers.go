@@ -9,13 +9,16 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// line is where a field stands in the head, counted from the head's first byte.
+// A headerLine holds the offsets of a header's name and value within the header
+// block.
 type headerLine struct {
 	nameStart, nameEnd, valueStart, valueEnd int
 }
 
-// parseLines checks the field lines of section b from pos up to its end, which is an empty line (found by scan), lower-cases
-// their names in place and notes where each stands. size is what the first line counted already.
+// parseHeaderLines validates the header lines of b from pos up to the empty
+// line that findSectionEnd has found. It converts their names to lower case in
+// place and appends their offsets to lines. size is the number of bytes that
+// the first line has already counted toward the limit.
 func parseHeaderLines(b []byte, pos int, lines []headerLine, size int, l *Options) ([]headerLine, error) {
 	for {
 		eol := bytes.IndexByte(b[pos:], '\n') + pos
@@ -63,7 +66,8 @@ func parseHeaderLines(b []byte, pos int, lines []headerLine, size int, l *Option
 func invalidNameError(text []byte, at int) error {
 	switch c := text[at]; {
 	case at == 0 && isSpace(c):
-		return badRequest("obsolete header line folding (obs-fold)") // Envoy joins it to the line before
+		// Envoy joins it to the previous line.
+		return badRequest("obsolete header line folding (obs-fold)")
 	case isSpace(c):
 		return badRequest("space in or after a header name")
 	default:
@@ -71,7 +75,8 @@ func invalidNameError(text []byte, at int) error {
 	}
 }
 
-// token tells whether a comma-separated list contains name, ignoring case.
+// hasToken reports whether the comma-separated list contains name, ignoring
+// case.
 func hasToken(list, name string) bool {
 	for part := range strings.SplitSeq(list, ",") {
 		if strings.EqualFold(strings.Trim(part, " \t"), name) {
@@ -81,18 +86,24 @@ func hasToken(list, name string) bool {
 	return false
 }
 
-// maxNominated is how many fields Connection may name: ten are refused, as by Envoy.
+// maxConnectionOptions is the number of entries in a Connection header at which
+// a request is rejected, as in Envoy.
 const maxConnectionOptions = 10
 
-// connection is what the Connection and Proxy-Connection lines of a head say.
+// connectionOptions holds the options from a message's Connection and
+// Proxy-Connection headers.
 type connectionOptions struct {
-	isResponse                bool // of a response
+	isResponse                bool
 	close, keepAlive, upgrade bool
 }
 
-// nominate takes the values of Connection and removes the fields that it nominates from f. It fails where removing a field would
-// change what a request means or hide where it came from; Envoy refuses x-forwarded-* and pseudo-headers, and we the
-// framing fields besides. In a response such a name is without effect.
+// applyConnectionHeader parses the value of Connection and removes the headers
+// that it lists from f.
+//
+// It rejects a request if removing a header would change the request's meaning
+// or hide its origin. Envoy protects x-forwarded-* and pseudo-headers in this
+// way, and this package also protects host, content-length and forwarded. In a
+// response, such an entry is ignored.
 func (c *connectionOptions) applyConnectionHeader(value string, f *header.Fields) error {
 	nominated := 0
 	for part := range strings.SplitSeq(value, ",") {
@@ -113,8 +124,9 @@ func (c *connectionOptions) applyConnectionHeader(value string, f *header.Fields
 			c.upgrade = true
 		case strings.EqualFold(name, "te"), strings.EqualFold(name, "connection"),
 			strings.EqualFold(name, "transfer-encoding"):
-			// Consumed in any case; of TE, "trailers" passes (RFC 9110, 10.1.4; Envoy). Naming Transfer-Encoding
-			// is superfluous, but some backends do it.
+			// These headers are always consumed, except that "TE: trailers" is
+			// forwarded (RFC 9110, 10.1.4; Envoy). Listing Transfer-Encoding is
+			// redundant, but some backends do it.
 		default:
 			if name = strings.ToLower(name); isProtectedHeader(name) {
 				if c.isResponse {

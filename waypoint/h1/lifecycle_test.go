@@ -14,7 +14,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// serve answers with what handle writes, until the connection ends; the result is how.
+// startServer serves c in the background, calling handle for each request. The
+// returned channel receives the error that ended the connection, or nil if the
+// server closed it.
 func startServer(c message.Conn, o Options, handle func(message.Stream, *message.Head, bool)) <-chan error {
 	ended := make(chan error, 1)
 	go func() {
@@ -60,7 +62,8 @@ func waitForServer(t *testing.T, ended <-chan error) error {
 	}
 }
 
-// readResponseFrom reads a whole response; its body has been read and closed.
+// readResponseFrom reads a whole response from r, and discards and closes its
+// body.
 func readResponseFrom(t *testing.T, r *bufio.Reader, method string) http.Response {
 	t.Helper()
 	resp, err := http.ReadResponse(r, &http.Request{Method: method})
@@ -88,7 +91,9 @@ func TestHalfClosedClientGetsResponse(t *testing.T) {
 	}
 }
 
-// A line without CR is refused at once: its sender waits for an answer and will never send a CRLF.
+// TestInvalidRequestLineIsRejectedEarly verifies that an invalid first line or
+// a bare LF is rejected immediately. Such a client waits for a response and
+// never completes its headers.
 func TestInvalidRequestLineIsRejectedEarly(t *testing.T) {
 	for in, status := range map[string]int{
 		"GET / HTTP/1.1\nHost: a\n\n": 400, "GET /\r\n": 426, "GET / HTTP/1.0\r\n": 426, "HELO example.com\r\n": 400,
@@ -120,7 +125,10 @@ func TestPrefixIsReadFirst(t *testing.T) {
 	_ = waitForServer(t, ended)
 }
 
-// A denied request with a small body costs no connection; one with a big body does, and still gets its answer.
+// TestSmallUnreadBodyKeepsConnection verifies that the connection stays open
+// after a response to a request with a small unread body. With a large or
+// incomplete body the connection is closed, but the client still receives the
+// response.
 func TestSmallUnreadBodyKeepsConnection(t *testing.T) {
 	for _, c := range []struct {
 		name, head string
@@ -183,12 +191,14 @@ func TestCloseAfterClosesConnection(t *testing.T) {
 	}
 }
 
-// An answer that comes before an upload is over says that the connection ends with it, whether somebody has begun to read the body or not: a client that
-// kept it would lose its next request.
+// TestResponseDuringUploadClosesConnection verifies that a response that is
+// sent before a large upload has finished includes "Connection: close", whether
+// or not the body has been partly read. A client that reused the connection
+// would lose its next request.
 func TestResponseDuringUploadClosesConnection(t *testing.T) {
 	for _, c := range []struct {
-		read  int  // of the 5 bytes that have come
-		close bool // they are not all
+		read  int  // how many of the 5 received bytes to read
+		close bool // the body has more than 5 bytes
 	}{{read: 0, close: true}, {read: 2, close: true}, {read: 5, close: true}, {read: 5}} {
 		local, peer := newTCPPair(t)
 		sc := newServerConn(local, Options{})
@@ -233,7 +243,8 @@ func TestIdleConnectionHoldsNoBuffer(t *testing.T) {
 }
 
 func TestUpgradeThroughBothCodecs(t *testing.T) {
-	// client ── ours ══ backend: an upgrade through both sides, with bytes that both peers send too early.
+	// The upgrade passes through the server and the client codec, and both
+	// peers send data early.
 	clientSide, client := newTCPPair(t)
 	backendSide, backend := newTCPPair(t)
 	up := NewClientConn(backendSide, Options{})
@@ -291,7 +302,7 @@ func TestUpgradeThroughBothCodecs(t *testing.T) {
 	if err != nil || resp.StatusCode != http.StatusSwitchingProtocols || resp.Header.Get("Upgrade") != "websocket" {
 		t.Fatal(resp, err)
 	}
-	_ = resp.Body.Close() // a 101 has none
+	_ = resp.Body.Close() // a 101 response has no body
 	if got, err := io.ReadAll(cr); string(got) != "welcome" || err != nil {
 		t.Errorf("the client got %q, %v", got, err)
 	}
@@ -335,7 +346,7 @@ func TestOnReset(t *testing.T) {
 		t.Error("kept")
 	}
 
-	// A reset by this side is not reported to itself.
+	// A local reset does not trigger the callback.
 	local, _ = newTCPPair(t)
 	c := NewClientConn(local, Options{})
 	s = c.Stream()
@@ -405,7 +416,8 @@ func TestIdleConnectionReusable(t *testing.T) {
 	}
 }
 
-// An answer that comes before the request is whole is read, but the connection is done for.
+// TestEarlyResponsePreventsReuse verifies that a response can be read before
+// the request is complete, and that the connection is then not reused.
 func TestEarlyResponsePreventsReuse(t *testing.T) {
 	local, peer := newTCPPair(t)
 	c := NewClientConn(local, Options{})
@@ -427,7 +439,8 @@ func TestEarlyResponsePreventsReuse(t *testing.T) {
 	}
 }
 
-// A client that sends half a head and then nothing costs the bytes that it has sent.
+// TestPartialHeadersHoldNoBuffer verifies that a client that stalls in the
+// middle of its headers holds only the bytes that it has sent.
 func TestPartialHeadersHoldNoBuffer(t *testing.T) {
 	conn := &memConn{in: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\n"), maxRead: 20}
 	c := newServerConn(conn, Options{})

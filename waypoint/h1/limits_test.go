@@ -120,7 +120,7 @@ func TestChunkAndTrailerLimits(t *testing.T) {
 	}
 }
 
-// rooms is a Room of so many bytes.
+// A fakeBudget is a [Budget] with a fixed number of bytes.
 type fakeBudget struct{ available int64 }
 
 func (r *fakeBudget) Hold(n int64) bool {
@@ -133,7 +133,9 @@ func (r *fakeBudget) Hold(n int64) bool {
 
 func (r *fakeBudget) Release(n int64) { r.available += n }
 
-// Long heads take room while their exchange lasts, and one that finds none is refused; a connection that is kept holds nothing.
+// TestLargeHeadersUseBudget verifies that large headers reserve memory for the
+// duration of their exchange, and are rejected if the budget is exhausted. An
+// idle connection must reserve nothing.
 func TestLargeHeadersUseBudget(t *testing.T) {
 	const size = 60 << 10
 	long := "GET / HTTP/1.1\r\nHost: a\r\nx: " + strings.Repeat("v", 50<<10) + "\r\n\r\n"

@@ -16,7 +16,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// relay is the smallest proxy: a request from s goes to up, the answer comes back, bodies stream both ways at once.
+// proxyRequest is a minimal proxy. It forwards the request on s to up and the
+// response back, and streams both bodies concurrently.
 func proxyRequest(t *testing.T, s message.Stream, h *message.Head, end bool, up *ClientConn) {
 	if !up.Reusable() {
 		t.Error("the backend connection is not reusable")
@@ -68,8 +69,9 @@ func proxyRequest(t *testing.T, s message.Stream, h *message.Head, end bool, up 
 	}
 }
 
-// TestBetweenNetHTTP puts the codec between Go's client and Go's server, over real sockets, with one backend connection for all
-// requests of a client connection.
+// TestProxyBetweenNetHTTPPeers runs both codecs between a net/http client and a
+// net/http server over real sockets. Each client connection uses one backend
+// connection for all its requests.
 func TestProxyBetweenNetHTTPPeers(t *testing.T) {
 	backend := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, err := io.ReadAll(r.Body)
@@ -107,7 +109,7 @@ func TestProxyBetweenNetHTTPPeers(t *testing.T) {
 	}
 	defer func() { _ = l.Close() }()
 	var o Options
-	all := make(chan struct{}) // closed when no connection is left, nor another can come
+	all := make(chan struct{}) // closed when the proxy has shut down
 	go func() {
 		defer close(all)
 		var conns sync.WaitGroup
@@ -143,7 +145,7 @@ func TestProxyBetweenNetHTTPPeers(t *testing.T) {
 		path := []string{"/length", "/chunked?x=1", "/early", "/empty"}[i/3%4]
 		body := io.Reader(bytes.NewReader(payload[:size]))
 		if i%2 == 0 {
-			body = io.MultiReader(body) // of unknown length: chunked
+			body = io.MultiReader(body) // an unknown length forces chunked coding
 		}
 		if method == "HEAD" || size == 0 {
 			body, size = nil, 0
@@ -178,13 +180,16 @@ func TestProxyBetweenNetHTTPPeers(t *testing.T) {
 			t.Error("response trailers have passed:", done)
 		}
 	}
-	// Go's client may use more than one connection: it leaves one whose request it has not seen written 50 ms after the answer.
+	// The net/http client may use more than one connection. It abandons a
+	// connection if it has not finished writing the request 50 ms after the
+	// response.
 	client.CloseIdleConnections()
 	_ = l.Close()
 	<-all
 }
 
-// TestStreaming shows that bodies are not held back: each side waits for the other's last piece before it sends its next.
+// TestBodiesAreStreamed verifies that bodies are not buffered. Each side waits
+// for the other side's chunk before it sends its next one.
 func TestBodiesAreStreamed(t *testing.T) {
 	clientSide, client := newTCPPair(t)
 	backendSide, backend := newTCPPair(t)

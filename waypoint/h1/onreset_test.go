@@ -7,8 +7,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// OnReset(nil) returns only when the function that it takes back does not run any more: what that function uses may be given to
-// another request then.
+// TestOnResetNilWaitsForRunningCallback verifies that OnReset(nil) returns only
+// after a running callback has returned, because the callback's state may then
+// be reused for another request.
 func TestOnResetNilWaitsForRunningCallback(t *testing.T) {
 	conn, _ := newTCPPair(t)
 	sc := newServerConn(conn, Options{Prefix: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\n")})
@@ -38,7 +39,8 @@ func TestOnResetNilWaitsForRunningCallback(t *testing.T) {
 	}
 }
 
-// A ServerConn that took over another connection knows nothing of the one before: not its end, not its reset, not its bytes.
+// TestResetClearsPreviousConnection verifies that a reused ServerConn keeps no
+// close request, reset or buffered bytes from its previous connection.
 func TestResetClearsPreviousConnection(t *testing.T) {
 	first, _ := newTCPPair(t)
 	sc := newServerConn(first, Options{Prefix: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\nGET /left HTTP/1.1\r\n")})

@@ -6,41 +6,51 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
-// Options are what the config says about HTTP/1.1 on a connection. The zero value is Envoy's default everywhere.
+// Options configure HTTP/1.1 on a connection. The zero value selects Envoy's
+// defaults.
 type Options struct {
-	// Prefix is what was read from the connection already (by the protocol sniffer). It is copied.
+	// Prefix holds the bytes that protocol detection has already read from the
+	// connection. It is copied.
 	Prefix []byte
 
-	// AcceptHTTP10 lets HTTP/1.0 requests in (accept_http_10; istiod's PILOT_HTTP10). Else they get 426, as from Envoy.
-	// The connection is closed after each.
+	// AcceptHTTP10 allows HTTP/1.0 requests (accept_http_10, set by istiod's
+	// PILOT_HTTP10). The connection is closed after each such request. If it is
+	// false, they are rejected with 426, as in Envoy.
 	AcceptHTTP10 bool
 
-	// IgnoredUpgrades selects protocols to remove from a request's Upgrade header
-	// (ignore_http_11_upgrade). If none is left, the request is an ordinary one.
-	// It may be nil.
+	// IgnoredUpgrades selects protocols to remove from a request's Upgrade
+	// header (ignore_http_11_upgrade). If none is left, the request is an
+	// ordinary one. It may be nil.
 	IgnoredUpgrades interface{ Match(protocol string) bool }
 
-	// RejectAbsoluteURL leaves a request target in absolute form unparsed in the
-	// path, where the caller rejects it (allow_absolute_url set to false).
+	// RejectAbsoluteURL leaves a request target in absolute form unparsed in
+	// the path, where the caller rejects it (allow_absolute_url set to false).
 	RejectAbsoluteURL bool
 
-	// MaxHeadBytes bounds the heads that are read, and their trailers: target, names and values together (max_request_headers_kb,
-	// max_response_headers_kb). 0: Envoy's default, which is 60 KiB for requests and 80 KiB for responses.
+	// MaxHeaderBytes limits the total size of the target, names and values in
+	// received headers, and separately in trailers (max_request_headers_kb,
+	// max_response_headers_kb). If it is zero, Envoy's defaults apply: 60 KiB
+	// for requests and 80 KiB for responses.
 	MaxHeaderBytes int
 
-	// MaxFields bounds the lines of a head that is read (max_headers_count). 0: 100, Envoy's default; the 101st is refused.
+	// MaxHeaderCount limits the number of header lines in a received message
+	// (max_headers_count). If it is zero, Envoy's default of 100 applies.
 	MaxHeaderCount int
 
-	// Case says how names are written, and whether heads that are read remember it (header_key_format).
+	// Case configures the letter case of written header names, and whether
+	// received messages record their original case (header_key_format).
 	Case header.CaseFormat
 
-	// Room is where buffers of more than 8 KiB are asked for; nil: they are there. A request without room is answered with 503.
+	// Budget is charged when a read buffer grows beyond 8 KiB. A request that
+	// exceeds the budget is rejected with 503. If Budget is nil, there is no
+	// limit.
 	Budget Budget
 }
 
-// Room bounds the memory of long heads and trailers over many connections, for as long as their exchange lasts.
+// A Budget limits the memory that many connections together use for large
+// headers and trailers. Memory stays reserved until its exchange ends.
 type Budget interface {
-	// Hold reserves n bytes, or tells that there is no room.
+	// Hold reserves n bytes and reports whether they were available.
 	Hold(n int64) bool
 	Release(n int64)
 }
@@ -50,30 +60,39 @@ const (
 	defaultMaxResponseHeaderBytes = 80 << 10
 	defaultMaxHeaderCount         = 100
 
-	// lineOverhead is what a line may add to its name and value (colon, spaces, CRLF) before the head as a whole is too
-	// long: Envoy's limit does not count it, but a buffer must end somewhere.
+	// lineOverhead is the allowance for the colon, whitespace and CRLF of each
+	// header line. Envoy's size limit does not count these bytes, but the
+	// buffer needs a limit.
 	lineOverhead = 40
 
-	// maxChunkLine bounds one chunk-size line with its extensions: nobody uses extensions, and they are dropped.
+	// maxChunkLine limits the length of a chunk-size line, including its
+	// extensions. Extensions are unused in practice, and are dropped.
 	maxChunkLine = 1 << 10
 
-	// maxChunkOverhead bounds what all the chunk-size lines of a body may cost beyond twice the data plus 16 bytes each, so
-	// that a body of one-byte chunks with long extensions does not cost a thousand times its size (CVE-2023-39326).
+	// maxChunkOverhead limits the total size of a body's chunk-size lines,
+	// beyond an allowance of 16 bytes plus twice the data for each chunk.
+	// Otherwise a body of one-byte chunks with long extensions could cost a
+	// thousand times its size (CVE-2023-39326).
 	maxChunkOverhead = 16 << 10
 
-	// maxInterim is how many informational answers to one request are passed on: more than a few are never of use, and a backend could
-	// send them for ever. HTTP/2 has the same limit.
+	// maxInterimResponses limits the number of 1xx responses to one request.
+	// More than a few are never useful, and a backend could send them forever.
+	// HTTP/2 has the same limit.
 	maxInterimResponses = 16
 
-	// drainLimit is how much of an unread request body is read away to keep the connection: about what a client has
-	// in flight anyway when the answer reaches it. Beyond that a new connection is cheaper than the bytes.
+	// drainLimit is how many bytes of an unread request body are discarded to
+	// keep the connection open. It is roughly the amount that a client has in
+	// flight when the response reaches it. Beyond that, a new connection is
+	// cheaper.
 	drainLimit = 64 << 10
 
-	// drainTime is how long that may take: Envoy's delayed_close_timeout default.
+	// drainTime limits how long discarding a request body may take. It is
+	// Envoy's default delayed_close_timeout.
 	drainTime = time.Second
 )
 
-// fill puts the defaults in; that of a head is the caller's.
+// setDefaults fills in unset limits. defaultHeaderBytes is the default for
+// MaxHeaderBytes, which differs between requests and responses.
 func (o *Options) setDefaults(defaultHeaderBytes int) {
 	if o.MaxHeaderBytes <= 0 {
 		o.MaxHeaderBytes = defaultHeaderBytes
@@ -83,5 +102,6 @@ func (o *Options) setDefaults(defaultHeaderBytes int) {
 	}
 }
 
-// mostRaw is how long a head may be as it comes.
+// maxWireBytes returns the largest allowed size of a header block on the wire,
+// including separators and line endings.
 func (o *Options) maxWireBytes() int { return o.MaxHeaderBytes + (o.MaxHeaderCount+1)*lineOverhead }

@@ -2,12 +2,18 @@ package h1
 
 import "bytes"
 
-// mostSetAside is how long the beginning of a head may be to be set aside. A longer one keeps its buffer: it will hardly be one of thousands.
+// maxPartialHeaderBytes is the largest size of incomplete headers that
+// HeadersReady copies out of the pooled buffer. Larger ones keep their buffer,
+// because few connections are likely to have them.
 const maxPartialHeaderBytes = 1 << 10
 
-// Ready tells whether ReadHead has what it needs: a whole head, or enough to refuse it. If not, the connection keeps the bytes of the head that
-// have come, and no buffer: a client that sends half a head and then nothing costs little. Whoever serves many connections waits for more by its own
-// means, and then calls Gather.
+// HeadersReady reports whether ReadHead should be called, because the request
+// headers are complete, invalid or too large to set aside.
+//
+// If not, the connection keeps a copy of the bytes received so far and releases
+// its buffer, so that a client that stalls in the middle of its headers uses
+// little memory. The caller then waits for more data in any way it likes, and
+// calls [ServerConn.ReadMore].
 func (c *ServerConn) HeadersReady() bool {
 	in := &c.current.in
 	if in.buf == nil {
@@ -18,7 +24,7 @@ func (c *ServerConn) HeadersReady() bool {
 		return true
 	}
 	if len(u) > maxPartialHeaderBytes || c.current.hasInvalidRequestLine(u) {
-		in.headerScanPos = 0 // ReadHead looks at the first line again
+		in.headerScanPos = 0 // make ReadHead check the first line again
 		return true
 	}
 	c.partialHeaders = bytes.Clone(u)
@@ -28,20 +34,24 @@ func (c *ServerConn) HeadersReady() bool {
 	return false
 }
 
-// Begun tells whether a part of a head has been set aside.
+// HasPartialHeaders reports whether [ServerConn.HeadersReady] has set aside
+// incomplete request headers.
 func (c *ServerConn) HasPartialHeaders() bool { return c.partialHeaders != nil }
 
-// Gather takes what has come since Ready said no, and waits if that is nothing. false: no more will come, and Next or ReadHead says why.
+// ReadMore reads the bytes that have arrived since HeadersReady returned false,
+// and blocks if there are none. It returns false if the connection has ended or
+// failed; Next or ReadHead then returns the error.
 func (c *ServerConn) ReadMore() bool {
 	c.restorePartialHeaders()
-	err := c.current.in.buffer().fill(c.current.in.conn) // it need not grow: what is set aside is short
+	err := c.current.in.buffer().fill(c.current.in.conn) // partial headers always fit the buffer
 	if err != nil {
 		c.current.in.releaseBufferIfEmpty()
 	}
 	return err == nil
 }
 
-// restore puts the beginning of a head back into a buffer.
+// restorePartialHeaders copies the headers that were set aside back into a read
+// buffer.
 func (c *ServerConn) restorePartialHeaders() {
 	if c.partialHeaders != nil {
 		b := c.current.in.buffer()
@@ -50,7 +60,8 @@ func (c *ServerConn) restorePartialHeaders() {
 	}
 }
 
-// refusable tells whether a head that is not whole has a first line that is refused.
+// hasInvalidRequestLine reports whether the incomplete headers u start with a
+// complete but invalid request line.
 func (s *ServerStream) hasInvalidRequestLine(u []byte) bool {
 	if bytes.IndexByte(u, '\n') < 0 {
 		return false

@@ -4,8 +4,9 @@ package h1
 
 import "syscall"
 
-// Poll tells whether a read from a socket would return at once; it is [Poller]'s answer for a plain TCP connection. Over TLS
-// it is not enough: the TLS layer may hold bytes of its own.
+// Poll reports whether a read from the socket c would return immediately. It is
+// the basis of [Poller] for a plain TCP connection. It is not sufficient for
+// TLS, because the TLS layer may have buffered data.
 func Poll(c syscall.Conn) bool {
 	rc, err := c.SyscallConn()
 	if err != nil {

@@ -9,29 +9,32 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// reader is the receiving half of a stream: heads, a body, trailers. Only the goroutine that reads uses it, apart from the
-// atomic fields.
+// A reader is the receiving half of a stream. It reads headers, a body and
+// trailers. Only the reading goroutine may use it, except for the atomic
+// fields.
 type reader struct {
 	conn          message.Conn
-	waiter        Waiter // conn, if it is one
+	waiter        Waiter // conn, if it implements Waiter
 	opts          *Options
 	buf           *buffer // nil while nothing is buffered
-	reservedBytes int64   // of lim.Room, while the exchange lasts
+	reservedBytes int64   // held from opts.Budget for this exchange
 
 	kind           bodyKind
-	remaining      int64 // of a fixed body
+	remaining      int64 // bytes left in a fixed-length body
 	decoder        chunkDecoder
-	trailerScanPos int   // of the trailers; see scan
-	headerScanPos  int   // of the next head, which ends there if it is whole
-	err            error // what Read returns from now on, io.EOF included
+	trailerScanPos int   // see findSectionEnd
+	headerScanPos  int   // scan position in the next header block
+	err            error // sticky error for Read, including io.EOF
 
-	bodyStarted lazyAtomicBool // a body byte has been given to the caller
+	bodyStarted lazyAtomicBool // a body byte has been returned
 	done        lazyAtomicBool // the message is complete
-	failed      lazyAtomicBool // the body is malformed or was cut off: what follows it has no meaning
-	upgraded    lazyAtomicBool // after an upgrade: read returns raw bytes
+	// failed is true if the body was malformed or truncated, so that later
+	// bytes on the connection are meaningless.
+	failed   lazyAtomicBool
+	upgraded lazyAtomicBool // read returns raw bytes
 }
 
-// buffer returns the read buffer, with what it holds.
+// buffer returns the read buffer, and takes one from the pool if r has none.
 func (r *reader) buffer() *buffer {
 	if r.buf == nil {
 		r.buf = getBuffer()
@@ -39,7 +42,7 @@ func (r *reader) buffer() *buffer {
 	return r.buf
 }
 
-// unread is what has come and was not taken yet.
+// unread returns the bytes that have been received but not yet consumed.
 func (r *reader) unread() []byte {
 	if r.buf == nil {
 		return nil
@@ -47,8 +50,10 @@ func (r *reader) unread() []byte {
 	return r.buf.unread()
 }
 
-// more waits for bytes, and takes a buffer for them when they are there: one that another exchange has just left is in the
-// processor's cache, while one that lay here during the wait is not.
+// awaitAndFill reads more bytes. If the connection is a [Waiter], it takes a
+// buffer only once data has arrived. A buffer that another exchange has just
+// released is still in the CPU cache, while one held during the wait would not
+// be.
 func (r *reader) awaitAndFill() error {
 	if r.buf == nil && r.waiter != nil {
 		if err := r.waiter.Await(); err != nil {
@@ -58,7 +63,8 @@ func (r *reader) awaitAndFill() error {
 	return r.fill()
 }
 
-// fill waits for more bytes behind those in the buffer.
+// fill blocks until it has appended more bytes to the buffer. It charges any
+// growth of the buffer to the budget.
 func (r *reader) fill() error {
 	b := r.buffer()
 	if more := b.growthNeeded(); more > 0 && r.opts.Budget != nil {
@@ -71,7 +77,7 @@ func (r *reader) fill() error {
 	return b.fill(r.conn)
 }
 
-// unhold gives back what long heads have taken of the room.
+// releaseBudget releases the memory that was reserved for large headers.
 func (r *reader) releaseBudget() {
 	if r.reservedBytes > 0 {
 		r.opts.Budget.Release(r.reservedBytes)
@@ -79,7 +85,8 @@ func (r *reader) releaseBudget() {
 	}
 }
 
-// release gives the buffer back if nothing is in it.
+// releaseBufferIfEmpty returns the buffer to the pool if it has no unread
+// bytes.
 func (r *reader) releaseBufferIfEmpty() {
 	if r.buf != nil && r.buf.pos == len(r.buf.data) {
 		putBuffer(r.buf)
@@ -87,7 +94,9 @@ func (r *reader) releaseBufferIfEmpty() {
 	}
 }
 
-// section returns the head or the trailers that u begins with; nil without an error: more has to come. See scan for seen.
+// findSection returns the header or trailer section at the start of u. It
+// returns nil and no error if the section is incomplete. See findSectionEnd for
+// scanPos.
 func (r *reader) findSection(u []byte, scanPos *int) ([]byte, error) {
 	switch end, bareLF := findSectionEnd(u, scanPos); {
 	case bareLF:
@@ -100,8 +109,12 @@ func (r *reader) findSection(u []byte, scanPos *int) ([]byte, error) {
 	return nil, nil
 }
 
-// head waits for a whole head and returns its bytes, which stay valid until the next use of the buffer; skip takes them.
-// check looks at an incomplete head once, when its first line has come, to refuse early what may never end.
+// readHeaderBlock waits for a complete header block and returns its bytes
+// without consuming them; call skip to do that. The bytes are valid until the
+// buffer is next used.
+//
+// If the block is incomplete, check is called once its first line has arrived,
+// so that invalid input that may never end is rejected early.
 func (r *reader) readHeaderBlock(check func([]byte) error) ([]byte, error) {
 	checked, scanPos := false, r.headerScanPos
 	r.headerScanPos = 0
@@ -128,13 +141,14 @@ func (r *reader) readHeaderBlock(check func([]byte) error) ([]byte, error) {
 	}
 }
 
-// skip takes n bytes of the buffer.
+// skip consumes n bytes of the buffer.
 func (r *reader) skip(n int) {
 	r.buf.pos += n
 	r.releaseBufferIfEmpty()
 }
 
-// begin sets the body up that follows a head.
+// beginBody prepares r to read a body with the framing fr. It reports whether
+// the body is empty.
 func (r *reader) beginBody(fr *framing) (end bool) {
 	r.kind, r.remaining, r.decoder, r.trailerScanPos, r.err = fr.kind, fr.length,
 		chunkDecoder{isResponse: fr.isResponse}, 0, nil
@@ -160,7 +174,7 @@ func (r *reader) finish() {
 	r.done.Store(true)
 }
 
-// read is Stream.Read.
+// read implements [message.Stream.Read].
 func (r *reader) read(p []byte) (n int, err error) {
 	switch {
 	case r.upgraded.Load():
@@ -196,7 +210,7 @@ func (r *reader) read(p []byte) (n int, err error) {
 	return n, nil
 }
 
-// gave notes that the caller gets n bytes of the body.
+// countBodyBytes records that n body bytes are being returned to the caller.
 func (r *reader) countBodyBytes(n int) {
 	if r.kind == fixedLength && !r.upgraded.Load() {
 		if r.remaining -= int64(n); r.remaining == 0 {
@@ -206,7 +220,9 @@ func (r *reader) countBodyBytes(n int) {
 	r.bodyStarted.Store(true)
 }
 
-// block gives body bytes as the connection has received them; nil: read has to be used, be it for its error.
+// readBlock returns at most limit body bytes as the connection received them,
+// without copying. If it returns nil, the caller must use read, which also
+// reports any error.
 func (r *reader) readBlock(limit int64) message.Block {
 	blocks, ok := r.conn.(message.BlockReader)
 	if !ok || r.buf != nil || r.err != nil {
@@ -232,7 +248,8 @@ func (r *reader) readBlock(limit int64) message.Block {
 	return b
 }
 
-// some gives what is buffered, else what the connection gives.
+// readAvailable reads from the buffer if it has data, and otherwise from the
+// connection.
 func (r *reader) readAvailable(p []byte) (int, error) {
 	if r.buf != nil {
 		n := copy(p, r.buf.unread())
@@ -244,7 +261,8 @@ func (r *reader) readAvailable(p []byte) (int, error) {
 	return readSome(r.conn, p)
 }
 
-// readChunks fills p with the data of as many chunks as are buffered, and waits only while it has none.
+// readChunks fills p with the data of all buffered chunks. It blocks only if no
+// data is available.
 func (r *reader) readChunks(p []byte) (n int, err error) {
 	for {
 		b := r.buffer()
@@ -264,11 +282,11 @@ func (r *reader) readChunks(p []byte) (n int, err error) {
 		r.releaseBufferIfEmpty()
 		switch {
 		case n > 0:
-			return n, nil // an error, or the end, waits for the next call
+			return n, nil // the next call reports any error or EOF
 		case r.err != nil:
 			return 0, r.err
 		case r.decoder.state == inData && r.decoder.remaining >= int64(len(p)):
-			// A long chunk goes from the connection into p.
+			// Read a large chunk directly from the connection into p.
 			if n, err = readSome(r.conn, p); err != nil {
 				return 0, r.fail(truncatedError(err))
 			}
@@ -281,7 +299,8 @@ func (r *reader) readChunks(p []byte) (n int, err error) {
 	}
 }
 
-// readTrailers takes the trailer section, and with it ends the body, if it is there or may be waited for.
+// readTrailers consumes the trailer section, which ends the body. If the
+// section is incomplete, it blocks if wait is true and otherwise returns nil.
 func (r *reader) readTrailers(wait bool) error {
 	for {
 		u, err := r.findSection(r.unread(), &r.trailerScanPos)
@@ -297,8 +316,10 @@ func (r *reader) readTrailers(wait bool) error {
 	}
 }
 
-// takeTrailers checks a trailer section. A field that would change the framing or the routing of a request after the fact is
-// refused (RFC 9110, 6.5.1). The others are dropped, as by Envoy without enable_trailers, which istiod never sets.
+// consumeTrailers validates and consumes the trailer section u. It rejects
+// request trailers that would change framing, routing or authorization after
+// the fact (RFC 9110, 6.5.1). All other trailers are dropped, as in Envoy
+// without enable_trailers, which istiod never sets.
 func (r *reader) consumeTrailers(u []byte) (err error) {
 	if r.buf.lines, err = parseHeaderLines(u, 0, r.buf.lines[:0], 0, r.opts); err != nil {
 		return err
@@ -317,7 +338,7 @@ func (r *reader) consumeTrailers(u []byte) (err error) {
 	return nil
 }
 
-// buffered is Stream.Buffered.
+// buffered implements [message.Stream.Buffered].
 func (r *reader) buffered() (n int, complete bool) {
 	u := r.unread()
 	switch {
@@ -332,7 +353,7 @@ func (r *reader) buffered() (n int, complete bool) {
 		return len(u), false
 	}
 	for d := r.decoder; ; {
-		data, rest, _ := d.next(u, len(u)) // an error is for read
+		data, rest, _ := d.next(u, len(u)) // read reports any error
 		if d.state == inTrailers {
 			end, _ := findSectionEnd(rest, new(int))
 			return n, end > 0

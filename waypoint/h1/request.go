@@ -11,8 +11,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// parseRequest reads a whole request head, b, into h. It lower-cases the names in b, makes one string of b, and fills h
-// with its parts. On an error h has the method, if that much was legible: the answer to HEAD has no body.
+// parseRequest parses the complete request header block b into h. It converts
+// the header names in b to lower case, copies b into one string, and fills h
+// with substrings of it. On error, h.Method is still set if the method was
+// valid, because a response to HEAD must have no body.
 func parseRequest(b []byte, buf *buffer, h *message.Head, l *Options) (framing, error) {
 	var fr framing
 	method, target, version, err := parseRequestLine(b, l.AcceptHTTP10)
@@ -59,8 +61,10 @@ func (c *headerSummary) removeUpgrades(ignored func(protocol string) bool) {
 	}
 }
 
-// requestLine splits and checks the first line of b, which has all of it: method SP target SP version CRLF, with exactly one
-// space between (Envoy takes tabs and several spaces). target is where the target stands in b.
+// parseRequestLine parses the first line of b, which must be complete: method
+// SP target SP version CRLF. It requires single spaces, whereas Envoy accepts
+// tabs and repeated spaces. target holds the start and end offsets of the
+// request target in b.
 func parseRequestLine(b []byte, acceptHTTP10 bool) (method string, target [2]int, v message.Version, err error) {
 	eol := bytes.IndexByte(b, '\n')
 	if eol < 1 || b[eol-1] != '\r' {
@@ -99,8 +103,10 @@ func parseRequestLine(b []byte, acceptHTTP10 bool) (method string, target [2]int
 
 func isDigit(c byte) bool { return c >= '0' && c <= '9' }
 
-// knownMethod returns the method as a constant, or "". The list is Envoy's for HTTP/1.1 (it refuses others while
-// allow_custom_methods is unset, which istiod never sets), so that a policy's list of methods means the same.
+// knownMethod returns b as a constant string if it is a known method, and ""
+// otherwise. The list is Envoy's for HTTP/1.1, so that a policy's list of
+// methods has the same effect. Envoy rejects other methods unless
+// allow_custom_methods is set, which istiod never does.
 func knownMethod(b []byte) string {
 	for _, m := range knownMethods {
 		if string(b) == m {
@@ -117,7 +123,8 @@ var knownMethods = [...]string{
 	"UNLOCK", "UNSUBSCRIBE",
 }
 
-// parseTarget reads the request target (RFC 9112, 3.2) into Scheme, Authority and Path. Its characters are checked already.
+// parseTarget parses the request target t (RFC 9112, 3.2) into h.Scheme,
+// h.Authority and h.Path. The caller has already validated its characters.
 func parseTarget(t string, h *message.Head) error {
 	switch {
 	case h.Method == "CONNECT":
@@ -157,16 +164,20 @@ func parseTarget(t string, h *message.Head) error {
 	}
 	if h.Path == "" {
 		h.Path = "/"
-	} else if h.Path[0] != '/' { // Envoy finds no route for a query without a path, others take the path for "/"
+	} else if h.Path[0] != '/' {
+		// Envoy finds no route for a query without a path, while other servers
+		// assume the path "/".
 		return newMalformedError(http.StatusBadRequest, detailInvalidURL,
 			"request target has a query or fragment but no path")
 	}
 	return nil
 }
 
-// takeHost requires exactly one Host (RFC 9112, 3.2: also beside an absolute-form target) and makes it the authority unless
-// the target has one: then Host is ignored even if it differs, and what is sent on is the target's authority in Host
-// (RFC 9112, 3.2.2; Envoy the same). Envoy joins several Hosts with a comma, and takes an empty one.
+// applyHost requires exactly one Host header, even with an absolute-form target
+// (RFC 9112, 3.2), and makes it the authority. If the target has an authority,
+// Host is ignored and that authority is forwarded as Host (RFC 9112, 3.2.2), as
+// in Envoy. Unlike this package, Envoy joins repeated Host headers with a comma
+// and accepts an empty one.
 func (c *headerSummary) applyHost(h *message.Head) error {
 	switch {
 	case c.hostCount == 0:
@@ -183,8 +194,9 @@ func (c *headerSummary) applyHost(h *message.Head) error {
 	return nil
 }
 
-// ValidAuthority tells whether a is host or host:port, without user information. The host is a name, an IPv4 address or
-// an IPv6 address in brackets; the port is decimal, 0 to 65535.
+// ValidAuthority reports whether a has the form host or host:port, without user
+// information. The host is a name, an IPv4 address or an IPv6 address in
+// brackets. The port is a decimal number from 0 to 65535.
 func ValidAuthority(a string) bool {
 	host, port := a, ""
 	if strings.HasPrefix(a, "[") {
@@ -222,24 +234,27 @@ func validPort(p string) bool {
 
 func hasPort(a string) bool { return strings.LastIndexByte(a, ':') > strings.LastIndexByte(a, ']') }
 
-// takeUpgrade sets what the head says about a change of protocol.
+// applyUpgrade validates an upgrade or CONNECT request, and stores the
+// requested protocol in h.
 func (c *headerSummary) applyUpgrade(h *message.Head, fr *framing) error {
 	if strings.EqualFold(c.upgrade, "h2c") {
-		// HTTP/2 by upgrade is gone from RFC 9113: the request is served as the HTTP/1.1 that it is (Envoy the same).
+		// RFC 9113 removed the upgrade to h2c, so the request is served as
+		// plain HTTP/1.1, as in Envoy.
 		h.Fields.DelName("http2-settings")
 		c.upgrade, c.upgradeCount = "", 0
 	}
 	connect := h.Method == "CONNECT"
 	switch {
 	case c.upgradeCount > 0 && c.upgrade == "":
-		return badRequest("empty Upgrade header") // Envoy takes it for a protocol that is not allowed
+		return badRequest("empty Upgrade header") // Envoy treats it as a disallowed protocol
 	case connect && fr.kind == chunked:
 		return newMalformedError(http.StatusNotImplemented, detailTransferEncoding, "CONNECT with a body")
 	case (connect || c.upgrade != "") && (fr.kind == chunked || fr.length > 0):
-		// Envoy takes everything after the head of an upgrade as the new protocol's; a server would take the body first.
+		// Envoy treats all bytes after the headers of an upgrade as the new
+		// protocol, while a server would first read the body.
 		return newMalformedError(http.StatusBadRequest, detailBodyDisallowed, "upgrade request has a body")
 	case connect:
-		h.Fields.Del(header.ContentLength) // it was 0
+		h.Fields.Del(header.ContentLength) // its value was 0
 		fr.kind, fr.length = noBody, 0
 	case c.upgrade != "":
 		h.Upgrade, h.Connection = c.upgrade, c.connectionValue
@@ -247,8 +262,10 @@ func (c *headerSummary) applyUpgrade(h *message.Head, fr *framing) error {
 	return nil
 }
 
-// inHost marks the bytes of a host name or IPv4 address: RFC 3986's unreserved and sub-delims, without the comma (two Host
-// lines joined by a proxy in front) and without the percent sign (a name that two readers could decode differently).
+// hostChars marks the bytes that are valid in a host name or IPv4 address: the
+// unreserved and sub-delims characters of RFC 3986, with two exceptions. A
+// comma could be two Host headers that an earlier proxy has joined. A percent
+// sign could be decoded differently by different implementations.
 var hostChars = func() (t [256]bool) {
 	for c := range t {
 		t[c] = c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9'
@@ -259,7 +276,8 @@ var hostChars = func() (t [256]bool) {
 	return t
 }()
 
-// visible tells whether b is not empty and has only visible ASCII: what a request target may have.
+// isVisibleASCII reports whether b is non-empty and contains only visible ASCII
+// characters, as a request target must.
 func isVisibleASCII[T string | []byte](b T) bool {
 	for i := 0; i < len(b); i++ {
 		if b[i] <= ' ' || b[i] >= 0x7f {
@@ -269,5 +287,6 @@ func isVisibleASCII[T string | []byte](b T) bool {
 	return len(b) > 0
 }
 
-// space tells whether c is optional white space.
+// isSpace reports whether c is a space or a tab, which HTTP calls optional
+// whitespace.
 func isSpace(c byte) bool { return c == ' ' || c == '\t' }

@@ -7,7 +7,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// Who has reset a stream gets nothing of it any more, not even what has come already.
+// TestNothingIsReadAfterAReset verifies that Read fails after a local reset,
+// even if body bytes are already buffered.
 func TestNothingIsReadAfterAReset(t *testing.T) {
 	conn, _ := newTCPPair(t)
 	sc := newServerConn(conn, Options{Prefix: []byte("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 4\r\n\r\nbody")})

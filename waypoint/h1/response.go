@@ -9,13 +9,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// asked is what the request says about how its response is framed.
+// requestInfo holds the properties of a request that affect how its response is
+// framed.
 type requestInfo struct {
 	isHEAD, isCONNECT bool
 	upgrade           string
 }
 
-// parseResponse reads a whole response head, b, into h; as parseRequest.
+// parseResponse parses the complete response header block b into h, in the same
+// way as parseRequest. q describes the request.
 func parseResponse(b []byte, buf *buffer, h *message.Head, l *Options, q requestInfo) (framing, error) {
 	fr := framing{isResponse: true}
 	status, version, err := parseStatusLine(b)
@@ -29,7 +31,7 @@ func parseResponse(b []byte, buf *buffer, h *message.Head, l *Options, q request
 		return fr, err
 	}
 	if c.hostCount > 0 {
-		h.Fields.AppendID(header.Host, c.host) // means nothing in a response, and harms nothing
+		h.Fields.AppendID(header.Host, c.host) // meaningless but harmless in a response
 	}
 	if fr.kind, fr.length, err = c.bodyFraming(version); err != nil {
 		return fr, err
@@ -43,7 +45,8 @@ func parseResponse(b []byte, buf *buffer, h *message.Head, l *Options, q request
 	return fr, c.frameResponse(h, &fr, q)
 }
 
-// statusLine checks the first line of b: version SP status [SP reason] CRLF. Envoy takes other versions and any number.
+// parseStatusLine parses the first line of b: version SP status [SP reason]
+// CRLF. Envoy also accepts other versions and any status number.
 func parseStatusLine(b []byte) (status int, v message.Version, err error) {
 	eol := bytes.IndexByte(b, '\n')
 	if eol < 1 || b[eol-1] != '\r' {
@@ -73,7 +76,8 @@ func parseStatusLine(b []byte) (status int, v message.Version, err error) {
 	return status, v, nil
 }
 
-// frameResponse applies what the request and the status say about the body (RFC 9112, 6.3, rules 1, 2 and 8).
+// frameResponse adjusts fr for the effects of the request and the status on the
+// response body (RFC 9112, 6.3, rules 1, 2 and 8).
 func (c *headerSummary) frameResponse(h *message.Head, fr *framing, q requestInfo) error {
 	s := h.Status
 	switch {
@@ -92,10 +96,11 @@ func (c *headerSummary) frameResponse(h *message.Head, fr *framing, q requestInf
 			return newMalformedError(http.StatusBadRequest, detailTransferEncoding,
 				"Transfer-Encoding is not allowed in a response to CONNECT")
 		}
-		h.Fields.Del(header.ContentLength) // without meaning here (RFC 9110, 9.3.6)
+		h.Fields.Del(header.ContentLength) // meaningless here (RFC 9110, 9.3.6)
 		fr.kind, fr.length, fr.keepAlive = rawBytes, 0, false
 	case s < 200 || s == 204:
-		// Envoy's strict_1xx_and_204_response_headers: a zero length is harmless, anything else is another message's body.
+		// As with Envoy's strict_1xx_and_204_response_headers, a zero length is
+		// harmless, but any other length would consume the next message.
 		if fr.kind == chunked {
 			return newMalformedError(http.StatusBadRequest, detailTENotAllowed,
 				"Transfer-Encoding is not allowed in a 1xx or 204 response")
@@ -112,12 +117,15 @@ func (c *headerSummary) frameResponse(h *message.Head, fr *framing, q requestInf
 		fr.kind, fr.keepAlive = untilEOF, false
 	}
 	if q.isCONNECT || q.upgrade != "" {
-		fr.keepAlive = fr.keepAlive && s < 200 // refused: what the peer makes of bytes already sent is not known
+		// After a rejected upgrade, it is unknown how the peer interprets bytes
+		// that were already sent.
+		fr.keepAlive = fr.keepAlive && s < 200
 	}
 	return nil
 }
 
-// reason is the phrase that is written for a status, as Envoy writes it; an upstream's phrase is not kept.
+// reasonPhrase returns the reason phrase that Envoy writes for status. The
+// upstream's reason phrase is not forwarded.
 func reasonPhrase(status int) string {
 	switch status {
 	case http.StatusRequestEntityTooLarge:

@@ -12,7 +12,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// start does what a line with "!" says, and does not wait for it.
+// startCall runs the call in a "!" line on a new goroutine, and does not wait
+// for it to return.
 func (sc *scene) startCall(line string) {
 	verb, arg, _ := strings.Cut(line, " ")
 	if verb == "wait" {
@@ -105,7 +106,7 @@ func (sc *scene) callServer(verb string) any {
 	case "next":
 		_, err := c.Next()
 		return formatError(err)
-	case "request": // both
+	case "request": // Next followed by ReadHead
 		if _, err := c.Next(); err != nil {
 			return formatError(err)
 		}
@@ -124,9 +125,9 @@ func (sc *scene) callServer(verb string) any {
 		c.current.HangUp()
 	case "turn-away":
 		c.current.TurnAway()
-	case "take-over": // another connection
+	case "take-over": // reuse the ServerConn for a new connection
 		c.Close()
-		c.Reset(nil, Options{}) // as in a pool
+		c.Reset(nil, Options{}) // as when it is pooled
 		sc.conn = newSceneConn(sc)
 		c.Reset(sc.conn, Options{})
 	default:
@@ -138,7 +139,7 @@ func (sc *scene) callServer(verb string) any {
 func (sc *scene) callClient(verb, arg string) any {
 	c := sc.client
 	switch verb {
-	case "request": // a new exchange, and its head
+	case "request": // start an exchange and send its headers
 		c.Stream()
 		return sc.call("send", arg)
 	case "state":
@@ -167,7 +168,8 @@ func (sc *scene) readHead() string {
 	return strings.Trim(formatBytes([]byte(strings.Join(strings.Fields(strings.Join(words, " ")), " "))), `"`)
 }
 
-// headOf makes a head of a method or a status, "end", and fields.
+// parseHead builds headers from words: a method or a status, followed by
+// NAME=VALUE pairs and an optional "end".
 func (sc *scene) parseHead(words []string) (h *message.Head, end bool) {
 	h = &message.Head{Method: words[0], Authority: "a", Path: "/"}
 	if status, err := strconv.Atoi(words[0]); err == nil {

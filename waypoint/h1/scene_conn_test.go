@@ -11,7 +11,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// sceneConn is the connection of a scene, with no more than a TCP connection offers.
+// A sceneConn is the in-memory connection of a scene. It has only the
+// capabilities of a TCP connection.
 type sceneConn struct {
 	sc *scene
 
@@ -19,8 +20,8 @@ type sceneConn struct {
 	changed       sync.Cond
 	in            []byte
 	inErr, outErr error
-	writesLeft    int // until outErr holds
-	emptyReads    int // that return neither bytes nor an error
+	writesLeft    int // writes that succeed before outErr applies
+	emptyReads    int // reads that return no bytes and no error
 	closed        bool
 	onReset       func(*message.ResetError)
 }
@@ -40,23 +41,23 @@ func (c *sceneConn) update(f func(*sceneConn)) {
 	c.changed.Broadcast()
 }
 
-// peer does what a line with "*" says.
+// runPeerAction performs the peer's action from a "*" line.
 func (c *sceneConn) runPeerAction(description string) {
 	verb, arg, _ := strings.Cut(description, " ")
 	switch verb {
 	case "ends":
 		c.update(func(c *sceneConn) { c.inErr = io.EOF })
-	case "fails": // reading does
+	case "fails": // reads fail
 		c.update(func(c *sceneConn) { c.inErr = errConnBroken })
-	case "aborts": // and only reading tells
+	case "aborts": // a reset that only Read reports
 		c.update(func(c *sceneConn) { c.inErr = &message.ResetError{Code: message.RefusedStream, Remote: true} })
-	case "breaks": // writing does, after so many writes
+	case "breaks": // writes fail after the given number
 		c.update(func(c *sceneConn) { c.outErr, c.writesLeft = errConnBroken, c.sc.parseInt(arg) })
 	case "mends":
 		c.update(func(c *sceneConn) { c.outErr = nil })
 	case "stutters":
 		c.update(func(c *sceneConn) { c.emptyReads = c.sc.parseInt(arg) })
-	case "resets", "vanishes": // what has come can still be read
+	case "resets", "vanishes": // received data can still be read
 		c.mu.Lock()
 		f := c.onReset
 		c.mu.Unlock()
@@ -69,7 +70,8 @@ func (c *sceneConn) runPeerAction(description string) {
 	}
 }
 
-// await is called with the lock held.
+// awaitLocked blocks until the connection has data or an error. The caller must
+// hold c.mu.
 func (c *sceneConn) awaitLocked() error {
 	for ; ; c.changed.Wait() {
 		switch {
@@ -143,7 +145,8 @@ func (c *sceneConn) OnReset(f func(*message.ResetError)) {
 	c.update(func(c *sceneConn) { c.onReset = f })
 }
 
-// sceneTunnel has all that a stream of HTTP/2 offers.
+// A sceneTunnel is a sceneConn with the additional capabilities of an HTTP/2
+// stream.
 type sceneTunnel struct{ *sceneConn }
 
 func (c sceneTunnel) Await() error {
@@ -163,7 +166,8 @@ func (c sceneTunnel) StopReading() bool {
 	return true
 }
 
-// ReadBlock gives all that has come, or nothing.
+// ReadBlock returns all received bytes as one block, or nil if they exceed
+// limit.
 func (c sceneTunnel) ReadBlock(limit int64) (b message.Block, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -17,19 +17,22 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// TestScenes plays testdata/scenes/*.txt. A scene is one connection in memory, on a clock that stands still unless a line moves it. After each line
-// everything comes to rest, so the text says exactly what is written, which call waits, and when the connection ends.
+// TestScenes runs the scripts in testdata/scenes/*.txt. A scene is one
+// in-memory connection with a simulated clock that advances only when a line
+// requests it. After each line the test waits until all goroutines are blocked.
+// The script therefore shows exactly which bytes are written, which calls
+// block, and when the connection ends.
 //
 //	# title
-//	server …, client …   our side, and its options (newScene)
-//	> …                  bytes that come: "|" is CRLF, "{x*9}" nine x, and Go's escapes hold
-//	* …                  what else the peer does (sceneConn.peer)
-//	! …                  a call (scene.call)
-//	  < …                one write of our side, or how it ends the connection
-//	  = …                what a call returns; nothing if it succeeds at once and has nothing to tell
-//	  ~ …                the memory that is held, when that has changed
+//	server …, client …  the side under test, and its options (newScene)
+//	> …                 input: "|" is CRLF, "{x*9}" is nine x, and Go escapes apply
+//	* …                 another action of the peer (sceneConn.runPeerAction)
+//	! …                 a call (scene.call)
+//	  < …               one write by the side under test, or how it ends the connection
+//	  = …               a call's result; omitted for an immediate success without a value
+//	  ~ …               the memory that is held, if it has changed
 //
-// With -update the lines that are indented are written anew.
+// The -update flag rewrites the indented lines.
 func TestScenes(t *testing.T) {
 	files, err := filepath.Glob("testdata/scenes/*.txt")
 	if err != nil || len(files) == 0 {
@@ -58,7 +61,7 @@ func TestScenes(t *testing.T) {
 	}
 }
 
-// playScene returns the scene with the lines that came out.
+// runScene runs one scene, and returns its text with the actual result lines.
 func runScene(t *testing.T, text string) string {
 	var out []string
 	var sc *scene
@@ -82,7 +85,7 @@ func runScene(t *testing.T, text string) string {
 		case "!":
 			sc.startCall(rest)
 		default:
-			continue // prose
+			continue // a description line
 		}
 		out = append(out, sc.takeOutput()...)
 	}
@@ -93,17 +96,17 @@ func runScene(t *testing.T, text string) string {
 type scene struct {
 	t              *testing.T
 	conn           *sceneConn
-	server         *ServerConn // or
+	server         *ServerConn // either server or client is set
 	client         *ClientConn
 	commonStream   *stream
 	budget         fakeBudget
-	budgetSize     int64 // of room
+	budgetSize     int64 // initial size of budget
 	lastMemoryLine string
 
 	mu            sync.Mutex
-	lineStart     time.Time // the line
+	lineStart     time.Time // when the current line started
 	output        []string
-	unfreedBlocks int // that nobody has freed
+	unfreedBlocks int
 }
 
 func newScene(t *testing.T, role string, options []string) *scene {
@@ -167,7 +170,7 @@ func (sc *scene) parseBytes(text string) []byte {
 	return append(b, plain(text[from:])...)
 }
 
-// written is the reverse of scene.bytes.
+// formatBytes is the inverse of scene.parseBytes.
 func formatBytes(p []byte) string {
 	var b strings.Builder
 	for len(p) > 0 {
@@ -195,14 +198,15 @@ func (sc *scene) recordOutput(format string, args ...any) {
 	sc.output = append(sc.output, line)
 }
 
-// outcome returns what has come of a line.
+// takeOutput waits until all goroutines are blocked, and returns the result
+// lines of the current script line.
 func (sc *scene) takeOutput() []string {
 	synctest.Wait()
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
 	lines := sc.output
 	sc.output, sc.lineStart = nil, time.Now()
-	slices.SortStableFunc(lines, func(a, b string) int { // calls that return side by side have no order
+	slices.SortStableFunc(lines, func(a, b string) int { // concurrent calls return in any order
 		if a[2] == '=' && b[2] == '=' {
 			return cmp.Compare(a, b)
 		}
@@ -214,7 +218,7 @@ func (sc *scene) takeOutput() []string {
 	}
 	if taken := int(sc.budgetSize - sc.budget.available); taken != 0 {
 		held = append(held, "room")
-		// How much depends on the buffer that the pool has given.
+		// The amount depends on the size of the buffer that the pool returned.
 		if b := sc.commonStream.in.buf; b != nil && cap(b.data) > maxPooledBufferSize &&
 			cap(b.data)-taken != bufferSize && cap(b.data)-taken != maxPooledBufferSize {
 			sc.t.Errorf("a buffer of %d bytes takes %d of the room", cap(b.data), taken)
@@ -235,7 +239,8 @@ func (sc *scene) takeOutput() []string {
 	return lines
 }
 
-// finish ends the connection, and sees that nothing of it is left.
+// finish closes the connection and checks that no memory, block or callback has
+// leaked.
 func (sc *scene) finish() {
 	sc.conn.closeWith("closed")
 	synctest.Wait()

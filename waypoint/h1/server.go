@@ -12,45 +12,52 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// ServerConn is a client's connection: requests come one after the other. One goroutine calls Next, Finish and Close;
-// CloseAfter may be called from any.
+// A ServerConn is a downstream HTTP/1.1 connection, which carries one request
+// at a time. Next, Finish and Close must be called from one goroutine.
+// CloseAfter may be called from any goroutine.
 type ServerConn struct {
 	current        ServerStream
-	partialHeaders []byte // of a head that is not whole; see Ready
+	partialHeaders []byte // set aside by HeadersReady
 	closeAfter     atomic.Bool
 }
 
-// ServerStream is one request and its response. It is reused for the next request of its connection.
+// A ServerStream is one request and its response on a [ServerConn]. It is
+// reused for the connection's next request.
 type ServerStream struct {
 	stream
 	serverConn         *ServerConn
 	reqFraming         framing
 	method             string
-	wantsUpgrade       bool           // another protocol is asked for: CONNECT, or wanted
-	upgradeProtocol    string         // the value of Upgrade
-	clientAborted      bool           // the client has gone in the middle of its head
+	wantsUpgrade       bool           // CONNECT or an upgrade request
+	upgradeProtocol    string         // the value of the Upgrade header
+	clientAborted      bool           // disconnected in the middle of the headers
 	overloaded         bool           // see TurnAway
 	closeAfterResponse bool           // see CloseAfter
-	awaitingContinue   lazyAtomicBool // the client waits for a 100, and has none yet
+	awaitingContinue   lazyAtomicBool // the client is waiting for a 100
 }
 
-// Reset makes c take over a connection, with the bytes of Options.Prefix before what that gives, or none (nil). It forgets the one before, which has to
-// be closed; nobody may use its streams any more.
+// Reset makes c serve conn, starting with the bytes in o.Prefix. conn may be
+// nil, to detach c before it is pooled. The previous connection must have been
+// closed, and its streams must no longer be in use.
 func (c *ServerConn) Reset(conn message.Conn, o Options) {
 	c.current.serverConn, c.partialHeaders, c.current.in.headerScanPos = c, nil, 0
 	c.closeAfter.Store(false)
 	c.current.init(conn, &o, defaultMaxRequestHeaderBytes)
 }
 
-// Options are those that Reset was given, without the prefix. Between two requests, a ServerConn with the same can take the connection over.
+// Options returns the options that were passed to Reset, without the prefix.
+// Between two requests, another ServerConn with these options can take over the
+// connection.
 func (c *ServerConn) Options() Options { return c.current.opts }
 
-// CloseAfter makes the next response head say "Connection: close", and Finish close the connection after it: drain. A
-// connection that is idle stays open for one more request, since a close could cross it on the way.
+// CloseAfter drains the connection. The next response has "Connection: close",
+// and Finish then closes the connection. An idle connection stays open for one
+// more request, because closing it could race with a request in transit.
 func (c *ServerConn) CloseAfter() { c.closeAfter.Store(true) }
 
-// Next waits for the first byte of the next request. io.EOF: the client ended its side before it. The stream is the same
-// object each time.
+// Next waits for the first byte of the next request and returns its stream,
+// which is the same object each time. It returns io.EOF if the client closed
+// the connection first.
 func (c *ServerConn) Next() (message.Stream, error) {
 	s := &c.current
 	s.begin()
@@ -69,8 +76,9 @@ func (c *ServerConn) Next() (message.Stream, error) {
 	return s, nil
 }
 
-// ReadHead reads a request head. After a *message.Malformed the response is written to the same stream, as if the request
-// had had no body.
+// ReadHead reads the request headers. If it returns a
+// [*message.MalformedError], the caller writes the error response to the same
+// stream, as if the request had no body.
 func (s *ServerStream) ReadHead(h *message.Head) (end bool, err error) {
 	h.Reset()
 	if err = s.localResetErr(); err != nil {
@@ -86,14 +94,16 @@ func (s *ServerStream) ReadHead(h *message.Head) (end bool, err error) {
 		return false, s.explainError(err)
 	}
 	s.in.skip(len(b))
-	s.keepAlive, s.version = s.reqFraming.keepAlive, s.reqFraming.version // only a head that is well-formed shows where the next one begins
+	// Only well-formed headers show where the next request starts.
+	s.keepAlive, s.version = s.reqFraming.keepAlive, s.reqFraming.version
 	end = s.in.beginBody(&s.reqFraming)
 	s.awaitingContinue.Store(s.reqFraming.expectsContinue && !end)
 	s.upgradeProtocol, s.wantsUpgrade = h.Upgrade, h.Upgrade != "" || h.Method == "CONNECT"
 	return end && !s.wantsUpgrade, nil
 }
 
-// head waits for a whole head. One empty line before it is skipped (RFC 9112, 2.2).
+// readHeaderBlock waits for a complete header block. It skips one empty line
+// before the request (RFC 9112, 2.2).
 func (s *ServerStream) readHeaderBlock(h *message.Head) ([]byte, error) {
 	check := func(u []byte) (err error) {
 		h.Method, _, _, err = parseRequestLine(u, s.opts.AcceptHTTP10)
@@ -109,11 +119,17 @@ func (s *ServerStream) readHeaderBlock(h *message.Head) ([]byte, error) {
 	return b, err
 }
 
-// WriteHead writes a response head. Informational heads and an upgrade leave at once, others wait for the body unless end.
+// WriteHead writes response headers. They are buffered until the body is
+// written, unless end is true or the response is informational or switches
+// protocols.
 //
-// The framing is the codec's: content-length if h has it, else chunked (HTTP/1.0: until the end of the connection); nothing
-// for 1xx, 204, and a 2xx to CONNECT; for HEAD and 304 what h declares. A head that cannot be sent is an error, nothing is
-// sent, and another head may be written instead.
+// The codec chooses the framing. It uses content-length if h has one, and
+// otherwise chunked coding, or the end of the connection for HTTP/1.0. A 1xx or
+// 204 response, or a 2xx response to CONNECT, has no framing headers. A
+// response to HEAD and a 304 response keep the length that h declares.
+//
+// If the headers are invalid, WriteHead sends nothing and returns an error. The
+// caller may then write other headers.
 func (s *ServerStream) WriteHead(h *message.Head, end bool) error {
 	if err := s.localResetErr(); err != nil {
 		return err
@@ -125,7 +141,7 @@ func (s *ServerStream) WriteHead(h *message.Head, end bool) error {
 	case w.headersWritten:
 		return errHeadersAlreadySent
 	case h.IsInformational() && s.version == message.HTTP10:
-		return nil // no such thing there
+		return nil // HTTP/1.0 has no 1xx responses
 	}
 	n, err := declaredLength(&h.Fields)
 	if err != nil {
@@ -133,7 +149,8 @@ func (s *ServerStream) WriteHead(h *message.Head, end bool) error {
 	}
 	hw := w.beginHeaders(h.NameCasing)
 	if s.version == message.HTTP10 {
-		hw.b = append(hw.b, "HTTP/1.0 "...) // as Envoy, though RFC 9110, 2.5 would have 1.1
+		// As in Envoy, although RFC 9110, 2.5 recommends HTTP/1.1.
+		hw.b = append(hw.b, "HTTP/1.0 "...)
 	} else {
 		hw.b = append(hw.b, "HTTP/1.1 "...)
 	}
@@ -151,7 +168,8 @@ func (s *ServerStream) WriteHead(h *message.Head, end bool) error {
 	if s.wantsUpgrade && (h.Status == http.StatusSwitchingProtocols || s.method == "CONNECT" && h.Status/100 == 2) {
 		if h.Status == http.StatusSwitchingProtocols {
 			hw.addField("connection", "upgrade")
-			hw.addField("upgrade", cmp.Or(h.Upgrade, s.upgradeProtocol)) // an HTTP/2 backend only says yes
+			// An HTTP/2 response names no protocol.
+			hw.addField("upgrade", cmp.Or(h.Upgrade, s.upgradeProtocol))
 		}
 		w.kind = rawBytes
 		if err = w.finishHeaders(&hw, -1, true); err != nil {
@@ -189,45 +207,60 @@ func (s *ServerStream) WriteHead(h *message.Head, end bool) error {
 	return s.explainError(w.finishHeaders(&hw, n, end))
 }
 
-// mustClose tells whether no other request can follow this response.
+// mustClose reports whether the connection must be closed after this response.
 func (s *ServerStream) mustClose() bool {
 	switch {
 	case !s.keepAlive, s.closeAfterResponse, s.in.failed.Load(), s.serverConn.closeAfter.Load():
 		return true
 	case s.wantsUpgrade:
-		return true // refused; the client may have sent bytes of the other protocol already
+		// The upgrade was rejected, and the client may already have sent bytes
+		// of the other protocol.
+		return true
 	case s.in.bodyStarted.Load():
-		// Whoever reads the body may stop here. The client has to know it before it sends its next request; Envoy closes in any case.
+		// The caller may stop reading the body here, and the client must know
+		// that before it sends its next request. Envoy always closes in this
+		// case.
 		return !s.in.done.Load()
 	case s.awaitingContinue.Load():
-		return true // whether the body that waits for a 100 will come is not known (RFC 9110, 10.1.1)
+		// Without a 100 response, it is unknown whether the client will send
+		// the body (RFC 9110, 10.1.1).
+		return true
 	}
-	return s.reqFraming.kind == fixedLength && s.reqFraming.length > drainLimit // see skipBody
+	return s.reqFraming.kind == fixedLength && s.reqFraming.length > drainLimit // see discardBody
 }
 
-// CloseAfter makes the response say "Connection: close", and Finish close the connection after it. It is for an answer that comes while
-// the request's body is still being read, and that nobody needs the rest of. Call it before WriteHead.
+// CloseAfter adds "Connection: close" to the response, and makes Finish close
+// the connection. Use it if the response is sent while the request body is
+// still being read and the rest is not needed. It must be called before
+// WriteHead.
 func (s *ServerStream) CloseAfter() { s.closeAfterResponse = true }
 
-// HangUp ends this side of the connection behind a response that is complete, while the client may still be sending.
+// HangUp half-closes the connection after a complete response, while the client
+// may still be sending. It does nothing unless CloseAfter or TurnAway was
+// called.
 func (s *ServerStream) HangUp() {
 	if s.closeAfterResponse && s.out.done.Load() {
-		_ = s.conn.CloseWrite() // who has gone need not be told
+		_ = s.conn.CloseWrite() // fails only if the client has disconnected
 	}
 }
 
-// TurnAway is CloseAfter for want of memory: Finish does not wait for what is left of the request either.
+// TurnAway is like [ServerStream.CloseAfter], for a request that is rejected
+// for lack of memory. In addition, Finish does not wait for the rest of the
+// request.
 func (s *ServerStream) TurnAway() { s.closeAfterResponse, s.overloaded = true, true }
 
-// Finish ends an exchange, and tells whether Next may be called. If not, it has closed the connection: in order if the
-// response is complete, else so that the client notices. What is left of the request is thrown away first, which may take a moment.
+// Finish ends the current exchange and reports whether Next may be called. It
+// first discards the unread part of the request, which may block briefly.
+//
+// If it returns false, it has closed the connection: gracefully if the response
+// is complete, and otherwise with a reset that the client can detect.
 func (c *ServerConn) Finish() bool {
 	s := &c.current
 	s.OnReset(nil)
 	switch {
 	case s.resetErr.Load() != nil:
 	case s.clientAborted && !s.out.done.Load():
-		s.Reset(message.NoError) // as Envoy: nothing has gone wrong here
+		s.Reset(message.NoError) // as in Envoy; this is not an error
 	case !s.out.done.Load() || s.out.err != nil:
 		s.Reset(message.InternalError)
 	case s.overloaded:
@@ -245,22 +278,27 @@ func (c *ServerConn) Finish() bool {
 	return false
 }
 
-// goesOn ends an exchange whose connection is kept.
+// prepareForReuse ends an exchange whose connection stays open. It always
+// returns true.
 func (s *ServerStream) prepareForReuse() bool {
-	if s.in.buf == nil { // else a long buffer has the next request in it
+	if s.in.buf == nil { // otherwise the buffer holds the next request
 		s.in.releaseBudget()
 	}
 	return true
 }
 
-// skipBody reads a small rest of the request's body away, so that the connection can be kept; false: it was too much, or too slow.
+// discardBody reads and discards the rest of a small request body, so that the
+// connection can be reused. It returns false if the body is too large or too
+// slow.
 func (s *ServerStream) discardBody() bool {
 	return (s.in.kind != fixedLength || s.in.remaining <= drainLimit) && s.drain(drainLimit)
 }
 
-// linger ends this side, and throws away what the client goes on sending until it ends its own. A connection that is closed over unread
-// bytes is reset on its way to the client, and one that sends everything before it looks for an answer would lose the answer
-// (RFC 9112, 9.6). Only time bounds this: to throw bytes away costs less than to pass them on.
+// linger half-closes the connection and discards incoming data until the client
+// closes its side. Closing a connection with unread data sends a reset, so a
+// client that sends its whole request before reading would lose the response
+// (RFC 9112, 9.6). There is only a time limit, because discarding bytes is
+// cheaper than forwarding them.
 func (s *ServerStream) linger() {
 	if s.conn.CloseWrite() == nil {
 		s.in.kind, s.in.err = untilEOF, nil
@@ -268,16 +306,18 @@ func (s *ServerStream) linger() {
 	}
 }
 
-// drain reads up to limit bytes, for drainTime at most, and tells whether it has reached the end.
+// drain discards up to limit bytes within drainTime, and reports whether it
+// reached the end of the input.
 func (s *ServerStream) drain(limit int) bool {
 	if _, complete := s.in.buffered(); !complete {
-		conn := s.conn // by the time that it is reset, s may be another's
+		conn := s.conn // s may be reused before the timer fires
 		timer := time.AfterFunc(drainTime, func() { conn.Reset(message.NoError) })
 		defer timer.Stop()
 	}
 	for total := 0; total <= limit; {
-		if s.in.buf == nil && s.in.waiter != nil && s.in.err == nil { // behind the body's end nothing need come
-			_ = s.in.waiter.Await() // without a buffer; the error comes again
+		// No data need follow the end of the body.
+		if s.in.buf == nil && s.in.waiter != nil && s.in.err == nil {
+			_ = s.in.waiter.Await() // wait without a buffer; read reports errors
 		}
 		b := getBuffer()
 		n, err := s.in.read(b.data[:cap(b.data)])
@@ -290,11 +330,12 @@ func (s *ServerStream) drain(limit int) bool {
 	return false
 }
 
-// Close ends the connection and gives its buffers back. What was written is still delivered.
+// Close closes the connection and releases its buffers. Data that was already
+// written is still delivered.
 func (c *ServerConn) Close() {
 	c.current.conn.OnReset(nil)
 	c.current.release()
-	_ = c.current.conn.Close() // nothing is left that could be lost
+	_ = c.current.conn.Close() // no data is left to lose
 }
 
 var _ message.Stream = (*ServerStream)(nil)

@@ -9,19 +9,22 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// stream is what the server's and the client's side of an exchange share.
+// stream holds the state and methods that [ServerStream] and [ClientConn] have
+// in common.
 type stream struct {
 	conn      message.Conn
 	opts      Options
 	in        reader
 	out       writer
 	version   message.Version
-	keepAlive bool // the connection can carry another exchange, as far as the heads say
+	keepAlive bool // the headers allow another exchange
 
-	resetErr      atomic.Pointer[message.ResetError] // why the connection was given up
-	mu            sync.Mutex
-	onReset       func(*message.ResetError)
-	callbackDone  chan struct{} // closed when onReset, which has been called, has returned; nil: it has not been called
+	resetErr atomic.Pointer[message.ResetError] // non-nil once the connection is reset
+	mu       sync.Mutex
+	onReset  func(*message.ResetError)
+	// callbackDone is closed when the running onReset callback returns. It is
+	// nil until the callback is called.
+	callbackDone  chan struct{}
 	peerResetFunc func(*message.ResetError)
 }
 
@@ -48,17 +51,17 @@ func (s *stream) init(c message.Conn, o *Options, defaultHeaderBytes int) {
 	c.OnReset(s.peerResetFunc)
 }
 
-// begin makes s ready for the next exchange.
+// begin prepares s for the next exchange.
 func (s *stream) begin() {
 	s.in.beginBody(&framing{kind: untilEOF})
 	s.out.begin()
 	s.version, s.keepAlive = message.HTTP11, false
 }
 
-// complete tells whether both messages are.
+// isComplete reports whether both the request and the response are complete.
 func (s *stream) isComplete() bool { return s.in.done.Load() && s.out.done.Load() }
 
-// release gives all buffers back; what is in them is lost.
+// release returns all buffers to the pool and discards their contents.
 func (s *stream) release() {
 	s.in.releaseBudget()
 	putBuffer(s.in.buf)
@@ -66,7 +69,8 @@ func (s *stream) release() {
 	s.out.releaseBuffer()
 }
 
-// peerReset is called by the connection.
+// handlePeerReset is the connection's OnReset callback. It calls the stream's
+// callback if the exchange is incomplete.
 func (s *stream) handlePeerReset(e *message.ResetError) {
 	if !s.resetErr.CompareAndSwap(nil, e) {
 		return
@@ -85,7 +89,8 @@ func (s *stream) handlePeerReset(e *message.ResetError) {
 	f(e)
 }
 
-// OnReset is [message.Stream.OnReset]: the connection's, while the exchange is not complete.
+// OnReset implements [message.Stream.OnReset]. f is called if the connection is
+// reset while the exchange is incomplete.
 func (s *stream) OnReset(f func(*message.ResetError)) {
 	s.mu.Lock()
 	s.onReset = f
@@ -96,7 +101,7 @@ func (s *stream) OnReset(f func(*message.ResetError)) {
 	}
 	if e := s.resetErr.Load(); e != nil && f != nil && !s.isComplete() {
 		s.mu.Lock()
-		claimed := s.onReset != nil // else peerReset has taken it
+		claimed := s.onReset != nil // otherwise handlePeerReset calls f
 		s.onReset = nil
 		s.mu.Unlock()
 		if claimed {
@@ -105,14 +110,16 @@ func (s *stream) OnReset(f func(*message.ResetError)) {
 	}
 }
 
-// Reset gives the exchange up, and with it the connection: HTTP/1.1 has no other way.
+// Reset aborts the exchange by resetting the connection, which is the only way
+// to abort in HTTP/1.1.
 func (s *stream) Reset(code message.ResetCode) {
 	if s.resetErr.CompareAndSwap(nil, &message.ResetError{Code: code}) {
 		s.conn.Reset(code)
 	}
 }
 
-// local is the reset by this side, if there was one.
+// localResetErr returns the reset error if this side has reset the stream, and
+// nil otherwise.
 func (s *stream) localResetErr() error {
 	if e := s.resetErr.Load(); e != nil && !e.Remote && !e.ConnLost {
 		return e
@@ -120,7 +127,8 @@ func (s *stream) localResetErr() error {
 	return nil
 }
 
-// why returns the reset that explains a transport error, or the error.
+// explainError returns the reset that caused the transport error err, if there
+// was one, and otherwise err.
 func (s *stream) explainError(err error) error {
 	if err == nil || err == io.EOF || message.AsMalformed(err) != nil {
 		return err
@@ -131,8 +139,9 @@ func (s *stream) explainError(err error) error {
 	return err
 }
 
-// Read takes body bytes. A body that breaks the rules is a *message.Malformed, a connection that ends within it a
-// *message.ResetError with Lost set and io.ErrUnexpectedEOF as the cause.
+// Read reads body bytes. It returns a [*message.MalformedError] for an invalid
+// body. If the connection closes in the middle of the body, it returns a
+// [*message.ResetError] with ConnLost set and io.ErrUnexpectedEOF as the cause.
 func (s *stream) Read(p []byte) (int, error) {
 	if err := s.localResetErr(); err != nil {
 		return 0, err
@@ -141,22 +150,26 @@ func (s *stream) Read(p []byte) (int, error) {
 	return n, s.explainError(err)
 }
 
-// ReadBlock is [message.BlockReader.ReadBlock]. It leaves errors to Read.
+// ReadBlock implements [message.BlockReader]. It never returns an error, and
+// leaves reporting errors to Read.
 func (s *stream) ReadBlock(limit int64) (message.Block, error) {
 	if err := s.localResetErr(); err == nil {
 		return s.in.readBlock(limit), nil
 	}
-	return nil, nil //nolint:nilnil // as the interface says
+	return nil, nil //nolint:nilnil // the caller falls back to Read
 }
 
-// Buffered tells what Read gives without waiting. Bytes that still are in the connection do not count.
+// Buffered returns the number of bytes that Read can return without blocking,
+// and reports whether they are the rest of the body. It does not count bytes
+// that have not been read from the connection.
 func (s *stream) Buffered() (n int, complete bool) { return s.in.buffered() }
 
-// Trailer returns nothing: trailers are checked and dropped, as by Envoy.
+// Trailer always returns nil. As in Envoy, trailers are validated and dropped.
 func (s *stream) Trailer() *header.Fields { return nil }
 
-// Write sends body bytes, with the head if that still waits. In a message that has no body (HEAD, 204, 304) they are
-// dropped. More bytes than the content-length allows are an error, and reset the connection.
+// Write sends body bytes, together with the headers if they are still buffered.
+// It discards the bytes of a response that has no body (HEAD, 204, 304).
+// Exceeding content-length is an error and resets the connection.
 func (s *stream) Write(p []byte) (int, error) {
 	if err := s.localResetErr(); err != nil {
 		return 0, err
@@ -167,7 +180,7 @@ func (s *stream) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// WriteBlock is [message.BlockWriter.WriteBlock].
+// WriteBlock implements [message.BlockWriter].
 func (s *stream) WriteBlock(b message.Block) error {
 	if err := s.localResetErr(); err != nil {
 		b.Free()
@@ -176,11 +189,11 @@ func (s *stream) WriteBlock(b message.Block) error {
 	return s.explainError(s.out.write(b.Bytes(), b))
 }
 
-// Flush sends a head that waits for its body.
+// Flush sends the headers if they are still buffered.
 func (s *stream) Flush() error { return s.explainError(s.out.flush()) }
 
-// CloseWrite ends the body. Fewer bytes than the content-length says are an error, and reset the connection. Trailers are
-// dropped, as by Envoy.
+// CloseWrite ends the body. Ending it short of content-length is an error and
+// resets the connection. As in Envoy, trailers are dropped.
 func (s *stream) CloseWrite(*header.Fields) error {
 	if err := s.localResetErr(); err != nil {
 		return err
@@ -188,10 +201,12 @@ func (s *stream) CloseWrite(*header.Fields) error {
 	return s.explainError(s.out.close())
 }
 
-// Version is that of the last head read: HTTP/1.1 or HTTP/1.0.
+// Version returns the version of the last message that was read, either
+// HTTP/1.1 or HTTP/1.0.
 func (s *stream) Version() message.Version { return s.version }
 
-// StopReading implements [message.ReadStopper]. No other exchange can follow on the connection.
+// StopReading implements [message.ReadStopper]. The connection cannot be reused
+// afterwards.
 func (s *stream) StopReading() bool {
 	c, ok := s.conn.(message.ReadStopper)
 	if !ok {
@@ -201,8 +216,10 @@ func (s *stream) StopReading() bool {
 	return c.StopReading()
 }
 
-// quietBool is an atomic.Bool that is mostly set to what it is already: storing costs ten times what looking costs, and a request sets a
-// dozen. One goroutine at a time sets it, any may look.
+// A lazyAtomicBool is an atomic.Bool that skips a store if the value is
+// unchanged. A store costs ten times as much as a load, and each request sets
+// about a dozen such flags, mostly to their current value. Only one goroutine
+// at a time may call Store, but any may call Load.
 type lazyAtomicBool struct{ b atomic.Bool }
 
 func (f *lazyAtomicBool) Load() bool { return f.b.Load() }

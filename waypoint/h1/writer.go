@@ -8,31 +8,34 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// copyLimit is the largest piece of a body that is copied behind a head or a chunk size, to leave in one write. A longer
-// one costs more to copy than the write it saves.
+// maxCoalescedWrite is the size of the largest body chunk that is copied into
+// the buffer, to be sent in one write with the headers or its chunk-size line.
+// Copying a larger chunk costs more than the write that it saves.
 const maxCoalescedWrite = 4 << 10
 
-// writer is the sending half of a stream. Only the goroutine that writes uses it.
+// A writer is the sending half of a stream. Only the writing goroutine may use
+// it.
 type writer struct {
 	conn message.Conn
 	opts *Options
-	buf  *buffer // a head that waits for the body; else nil
+	buf  *buffer // buffered headers, or nil
 
 	kind           bodyKind
-	remaining      int64 // of a fixed body
-	headersWritten bool  // the final head was written
+	remaining      int64 // bytes left in a fixed-length body
+	headersWritten bool  // the final headers have been written
 	err            error
 
 	done lazyAtomicBool // the message is complete
 }
 
-// begin makes w ready for the next message.
+// begin prepares w for the next message.
 func (w *writer) begin() {
 	w.kind, w.remaining, w.headersWritten, w.err = noBody, 0, false, nil
 	w.done.Store(false)
 }
 
-// headWriter builds a head. It counts the lines, so that a value which would break out of its line is noticed.
+// A headerBuilder serializes a header block. It counts the lines that it
+// writes, so that a line break inside a name or value can be detected.
 type headerBuilder struct {
 	b         []byte
 	casing    *header.NameCasing
@@ -40,7 +43,8 @@ type headerBuilder struct {
 	invalid   bool
 }
 
-// fields writes the field lines, without those that the writer decides on.
+// addFields writes the headers in f, except content-length and the
+// connection-specific headers, which the writer sets itself.
 func (w *headerBuilder) addFields(f *header.Fields) {
 	for i := range f.All() {
 		e := f.At(i)
@@ -74,8 +78,9 @@ func (w *headerBuilder) endLine() {
 	w.lineCount++
 }
 
-// ok is the last guard against injection, wherever a name or value came from: as many CR and LF as lines, no NUL, and names
-// that are names.
+// isValid is the final check against header injection, regardless of where a
+// name or value originated. It reports whether the block has exactly one CR and
+// one LF per line, no NUL, and only valid names.
 func (w *headerBuilder) isValid() bool {
 	return !w.invalid && bytes.Count(w.b, lf) == w.lineCount && bytes.Count(w.b, cr) == w.lineCount &&
 		bytes.IndexByte(w.b, 0) < 0
@@ -83,7 +88,8 @@ func (w *headerBuilder) isValid() bool {
 
 var cr, lf, crlf = []byte("\r"), []byte("\n"), []byte("\r\n")
 
-// length returns the content-length that a head declares, -1 for none.
+// declaredLength returns the content-length in f, or -1 if there is none. It
+// returns an error if the header is invalid or repeated.
 func declaredLength(f *header.Fields) (int64, error) {
 	switch f.Count(header.ContentLength) {
 	case 0:
@@ -96,7 +102,8 @@ func declaredLength(f *header.Fields) (int64, error) {
 	return 0, errInvalidHeaders
 }
 
-// head begins a head in the buffer. names is how the message spells its names; nil: it does not say.
+// beginHeaders starts a header block in the buffer. casing is the message's
+// recorded header name case, or nil if it has none.
 func (w *writer) beginHeaders(casing *header.NameCasing) headerBuilder {
 	if w.buf == nil {
 		w.buf = getBuffer()
@@ -107,8 +114,10 @@ func (w *writer) beginHeaders(casing *header.NameCasing) headerBuilder {
 	return headerBuilder{b: w.buf.data[:0], casing: casing}
 }
 
-// finishHead writes the framing fields for a body of kind w.kind, of which declared is the length (-1: not known), and sends
-// the head if now says so. Else it waits for the body.
+// finishHeaders adds the framing header for a body of kind w.kind and ends the
+// header block. declared is the body's length, or -1 if it is unknown. If now
+// is true the headers are sent immediately, and otherwise they stay buffered
+// until the body is written.
 func (w *writer) finishHeaders(h *headerBuilder, declared int64, now bool) error {
 	if w.kind == chunked {
 		h.addField("transfer-encoding", "chunked")
@@ -126,7 +135,8 @@ func (w *writer) finishHeaders(h *headerBuilder, declared int64, now bool) error
 	return nil
 }
 
-// write sends a part of the body: p, which may be the bytes of a block. That belongs to w from now on.
+// write sends the body bytes p. If b is not nil, p holds the bytes of b, and
+// write takes ownership of b.
 func (w *writer) write(p []byte, b message.Block) error {
 	drop, err := w.checkWrite(len(p))
 	if !drop && err == nil {
@@ -152,7 +162,9 @@ func (w *writer) write(p []byte, b message.Block) error {
 	return err
 }
 
-// writeLong sends a part that is not worth copying, with what waits in the buffer before it, and in chunks the line end after it.
+// writeUncopied sends a body chunk that is too large to be worth copying. It
+// first sends the buffer's contents, and follows p with CRLF if the body is
+// chunked.
 func (w *writer) writeUncopied(p []byte, b message.Block) (err error) {
 	var after []byte
 	if w.kind == chunked {
@@ -182,7 +194,9 @@ func (w *writer) writeUncopied(p []byte, b message.Block) (err error) {
 	return w.send(after)
 }
 
-// begins checks that n bytes may be written now, and counts them. drop: the message has no body to carry them, or there are none.
+// checkWrite verifies that n body bytes may be written now, and counts them
+// against content-length. drop is true if n is 0 or the message must not have a
+// body.
 func (w *writer) checkWrite(n int) (drop bool, err error) {
 	switch {
 	case w.err != nil:
@@ -204,7 +218,8 @@ func (w *writer) checkWrite(n int) (drop bool, err error) {
 	return false, nil
 }
 
-// before puts what goes before n bytes of the body behind what waits in the buffer.
+// appendChunkPrefix makes sure that w has a buffer. If the body is chunked, it
+// appends the chunk-size line for n bytes.
 func (w *writer) appendChunkPrefix(n int) {
 	if w.buf == nil {
 		w.buf = getBuffer()
@@ -214,7 +229,7 @@ func (w *writer) appendChunkPrefix(n int) {
 	}
 }
 
-// flush is Stream.Flush.
+// flush implements [message.Stream.Flush].
 func (w *writer) flush() error {
 	if w.buf == nil {
 		return w.err
@@ -231,7 +246,8 @@ func (w *writer) send(p []byte) error {
 	return w.recordWriteErr(err)
 }
 
-// wrote notes an error of the connection: nothing can be written any more.
+// recordWriteErr stores a non-nil connection error, which makes all later
+// writes fail. It returns the stored error.
 func (w *writer) recordWriteErr(err error) error {
 	if err != nil {
 		w.err = connLostError(err)
@@ -239,14 +255,14 @@ func (w *writer) recordWriteErr(err error) error {
 	return w.err
 }
 
-// close ends the body.
+// close ends the body and flushes it.
 func (w *writer) close() error {
 	switch {
 	case w.err != nil:
 		return w.err
 	case !w.headersWritten:
 		return errNoHeaders
-	case w.kind == rawBytes: // its head has left at once
+	case w.kind == rawBytes: // the headers were already flushed
 		w.done.Store(true)
 		return w.conn.CloseWrite()
 	case w.done.Load():
@@ -263,14 +279,16 @@ func (w *writer) close() error {
 	return w.flush()
 }
 
-// reject refuses a head of which nothing was sent: another may take its place.
+// rejectHeaders discards headers that have not been sent, so that others can be
+// written instead. It returns err.
 func (w *writer) rejectHeaders(err error) error {
 	w.releaseBuffer()
 	w.begin()
 	return err
 }
 
-// abort ends a message that cannot be ended properly: the peer must not take it for whole.
+// abort resets the connection for a message that cannot be completed, so that
+// the peer does not mistake it for a complete one. It returns err.
 func (w *writer) abort(err error) error {
 	w.releaseBuffer()
 	w.err = err

@@ -9,7 +9,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// fields makes header fields of "name: value" lines.
+// parseFields builds headers from lines of the form "name: value".
 func parseFields(lines ...string) (f header.Fields) {
 	for _, l := range lines {
 		name, value, _ := strings.Cut(l, ": ")
@@ -18,7 +18,8 @@ func parseFields(lines ...string) (f header.Fields) {
 	return f
 }
 
-// exchangeOn serves one request that is on tape.
+// startExchange reads the headers of the first request on c, and returns the
+// connection, the stream and the headers.
 func startExchange(t testing.TB, c *memConn, o Options) (*ServerConn, message.Stream, *message.Head) {
 	t.Helper()
 	sc := newServerConn(c, o)
@@ -170,7 +171,8 @@ func TestRequestWireFormat(t *testing.T) {
 	}
 }
 
-// Nothing that a filter, an HTTP/2 peer or the config puts into a head breaks out of its place.
+// TestHeaderInjectionIsRejected verifies that no value from a filter, an HTTP/2
+// peer or the configuration can break out of its place in the header block.
 func TestHeaderInjectionIsRejected(t *testing.T) {
 	for name, h := range map[string]message.Head{
 		"CRLF in a value": {Method: "GET", Path: "/", Authority: "a", Fields: parseFields("x: a\r\nhost: b")},
@@ -217,7 +219,8 @@ func TestHeaderInjectionIsRejected(t *testing.T) {
 	}
 }
 
-// The peer must notice when a body is not what its head declared.
+// TestContentLengthIsEnforced verifies that the connection is reset if a body
+// does not match its content-length, so that the peer notices.
 func TestContentLengthIsEnforced(t *testing.T) {
 	start := func() (*memConn, *ServerConn, message.Stream) {
 		wire := &memConn{in: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\nGET / HTTP/1.1\r\nHost: a\r\n\r\n")}
@@ -282,7 +285,7 @@ func TestInformationalResponses(t *testing.T) {
 	}
 	if got := string(wire.out); got !=
 		"HTTP/1.1 100 Continue\r\nlink: x\r\n\r\nHTTP/1.1 103 Early Hints\r\nlink: x\r\n\r\n" {
-		t.Errorf("%q", got) // both have left at once
+		t.Errorf("%q", got) // both were flushed immediately
 	}
 	if err := s.WriteHead(&message.Head{Status: 200}, true); err != nil {
 		t.Fatal(err)

@@ -12,9 +12,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// The benchmarks chain load → proxy → backend over TLS on loopback: 2 connections with 50 streams each, closed loop, 200-byte
-// requests and 500-byte answers. All three run in this process; each has two connection ends or one, all of this package. The
-// proxy's share is what "proxy" costs more than "direct" (load → backend).
+// The benchmarks send requests from a load generator through a proxy to a
+// backend, over TLS on loopback. They use 2 connections with 50 streams each in
+// a closed loop, with 200-byte requests and 500-byte responses. All three
+// parties run in this process and use this package. The proxy's cost is the
+// difference between the "proxy" and "direct" results.
 
 const (
 	benchConns   = 2
@@ -31,7 +33,8 @@ func processCPUTime() time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// run divides b.N requests among the streams and reports CPU per request.
+// runBenchLoad distributes b.N requests among the streams and reports the CPU
+// time and allocations per request.
 func runBenchLoad(b *testing.B, addr string, o Options, worker func(c *Conn, next func() bool)) {
 	conns := make([]*Conn, benchConns)
 	for i := range conns {
@@ -59,7 +62,8 @@ func readFull(s io.Reader, p []byte) bool {
 	return err == nil
 }
 
-// BenchmarkTunnels sends the requests through tunnels that stay open, as HBONE with keep-alive does.
+// BenchmarkTunnels sends requests through long-lived tunnels, as HBONE with
+// keep-alive does.
 func BenchmarkTunnels(b *testing.B) {
 	backend := startServer(b, func(s *Stream) {
 		var h message.Head
@@ -121,7 +125,8 @@ func BenchmarkTunnels(b *testing.B) {
 	}
 }
 
-// BenchmarkRequests opens a stream for each request, as HTTP/2 inside a tunnel does.
+// BenchmarkRequests opens a stream for each request, as HTTP/2 inside a tunnel
+// does.
 func BenchmarkRequests(b *testing.B) {
 	backend := startServer(b, func(s *Stream) {
 		var h message.Head

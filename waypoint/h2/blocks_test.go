@@ -7,9 +7,11 @@ import (
 	"testing"
 )
 
-// What leaves is what was put in, in its order, and long runs of full blocks leave in whole records.
+// TestGatherBuffersPreservesBytes verifies that gatherBuffers returns its input
+// bytes in order, and that a run of full blocks is split into whole TLS
+// records.
 func TestGatherBuffersPreservesBytes(t *testing.T) {
-	r := rand.New(rand.NewPCG(1, 2)) //nolint:gosec // repeatable
+	r := rand.New(rand.NewPCG(1, 2)) // a fixed seed is intended
 	for range 200 {
 		var b, want []byte
 		var blocks []queuedBlock
@@ -23,9 +25,11 @@ func TestGatherBuffersPreservesBytes(t *testing.T) {
 			between([]int{frameHeaderLen, 30, 3000, frameHeaderLen, 0}[r.IntN(5)])
 			c := newChunk(largeChunkSize)
 			if c.w += minBlockSize + r.IntN(len(c.freeSpace())-minBlockSize+1); r.IntN(3) > 0 {
-				c.w = len(c.buf) // with what stands before it, it is more than a record: the rest goes into the next block's headroom
+				// With the preceding bytes, a full block exceeds one record, so
+				// its remainder moves into the next block's headroom.
+				c.w = len(c.buf)
 			}
-			c.r += r.IntN(2) * r.IntN(100) // some were read from before
+			c.r += r.IntN(2) * r.IntN(100) // some blocks are partly read
 			for i := range c.Bytes() {
 				c.Bytes()[i] = byte(r.Uint32())
 			}
@@ -54,7 +58,8 @@ func TestGatherBuffersPreservesBytes(t *testing.T) {
 	}
 }
 
-// A block is given whole or not at all, and what a partly read queue has left is a block too.
+// TestQueuePopsWholeChunks verifies that popChunk returns a chunk entirely or
+// not at all, including the remainder of a partly read chunk.
 func TestQueuePopsWholeChunks(t *testing.T) {
 	var q chunkQueue
 	text := bytes.Repeat([]byte("0123456789"), 3000)
@@ -80,7 +85,9 @@ func TestQueuePopsWholeChunks(t *testing.T) {
 	}
 }
 
-// What is between two blocks, and what the first has beyond a record, go into the second one's headroom if they fit there to the byte.
+// TestGatherBuffersHeadroomBoundary verifies that a block's partial record and
+// the bytes that follow it are copied into the next block's headroom if they
+// fit exactly, but not if they are one byte longer.
 func TestGatherBuffersHeadroomBoundary(t *testing.T) {
 	for _, c := range []struct {
 		beyond, between, trailing int
@@ -104,7 +111,8 @@ func TestGatherBuffersHeadroomBoundary(t *testing.T) {
 	}
 }
 
-// The output moves into the next size when it has to, with what it holds.
+// TestOutputBufferGrowsBySizeClass verifies that the output buffer moves to a
+// larger size class when necessary and keeps its contents.
 func TestOutputBufferGrowsBySizeClass(t *testing.T) {
 	var o output
 	o.init(nil)
@@ -119,7 +127,8 @@ func TestOutputBufferGrowsBySizeClass(t *testing.T) {
 	}
 }
 
-// A connection keeps no block that has left: it belongs to another by then.
+// TestOutputDropsWrittenBlocks verifies that the output keeps no reference to a
+// block after writing it, because another connection may reuse the block.
 func TestOutputDropsWrittenBlocks(t *testing.T) {
 	w := newMemoryTransport(func([]byte) {}, nil)
 	var o output
@@ -134,7 +143,8 @@ func TestOutputDropsWrittenBlocks(t *testing.T) {
 	}
 }
 
-// crypto/tls reads on after such an error only.
+// TestNotReadyIsTemporary verifies that ErrNotReady is a temporary timeout,
+// because crypto/tls can continue reading only after such an error.
 func TestNotReadyIsTemporary(t *testing.T) {
 	if e := (notReadyError{}); !e.Timeout() || !e.Temporary() {
 		t.Error(e)

@@ -6,53 +6,72 @@ import (
 	"sync/atomic"
 )
 
-// Budget bounds the memory that peers can fill by sending more than is read, over all connections of a process. It is safe for
-// concurrent use.
+// A Budget limits the memory that peers can occupy by sending data faster than
+// it is read, across all connections of a process. It is safe for concurrent
+// use.
 //
-// Three things are counted: how far windows have grown beyond their initial size (what peers may send in the future), the bytes that
-// wait in receive queues (what they have sent), and what is held of messages beyond their reading: long heads, and bodies that a
-// filter wants to see. Windows grow while the first is below half the limit. While the second is above half the limit, they shrink, by
-// credit that is not given back; above the whole limit, new streams are refused (REFUSED_STREAM: the client may send them again). So
-// queues hold at most
+// A Budget tracks three quantities:
+//   - Window growth: how far receive windows have grown beyond their initial
+//     size, which peers may use in the future. Windows grow only while the
+//     total is below half the limit.
+//   - Queued bytes: data that waits in receive queues. Above half the limit,
+//     windows shrink because credit is withheld. Above the full limit, new
+//     streams are reset with REFUSED_STREAM, which lets the client retry them.
+//   - Held bytes: parts of messages that are retained after they were read,
+//     such as large headers and bodies that a filter inspects. They may use
+//     half the limit and are counted separately, so that large uploads do not
+//     cause large headers to be rejected, or the reverse.
+//
+// The receive queues therefore hold at most
 //
 //	limit/2 + streams × InitialWindow
 //
-// and the second part is only ever reached by clients that fill every stream. The memory that these bytes lie in may be little more
-// than twice as much: blocks are half full at least. What is held has half the limit for itself, so that long uploads do not make
-// long heads be refused, nor the other way round.
+// bytes, and only clients that fill every stream reach the second term. The
+// memory that backs these bytes can be a little more than twice as large,
+// because blocks are at least half full.
 type Budget struct {
 	limit         atomic.Int64
 	grownBytes    atomic.Int64
 	queuedBytes   atomic.Int64
 	heldBytes     atomic.Int64
-	requestWindow atomic.Int64 // see Divide; 0: not divided
+	requestWindow atomic.Int64 // set by ScaleWindows; 0 if never set
 
-	// Clients may fill the windows of all tunnels that they have open before anybody can do something about it. So these begin smaller, too,
-	// when all of them together would have more than half the limit.
-	tunnelCount  atomic.Int64
-	tunnelWindow atomic.Int64 // what they begin with; 0: the usual
+	// tunnelCount is the number of tunnels that clients have open. Clients can
+	// fill the windows of all their tunnels before the proxy can react, so the
+	// initial window also shrinks when these windows together would exceed half
+	// the limit.
+	tunnelCount atomic.Int64
+	// tunnelWindow is the initial window, in bytes, of streams that clients
+	// open. Zero means normalInitialWindow.
+	tunnelWindow atomic.Int64
 }
 
-// NewBudget makes a budget of so many bytes; a quarter of the process's memory limit is a good measure, since the collector
-// may need as much again.
+// NewBudget returns a Budget of limit bytes. A quarter of the process's memory
+// limit is a good value, because the garbage collector may need the same amount
+// again.
 func NewBudget(limit int64) *Budget {
 	b := &Budget{}
 	b.limit.Store(limit)
 	return b
 }
 
-// SetLimit changes the budget. What streams have is theirs until the next credit.
+// SetLimit changes the limit, in bytes. Streams keep their current windows
+// until they next return credit.
 func (b *Budget) SetLimit(limit int64) { b.limit.Store(limit) }
 
 // Limit returns the budget in bytes.
 func (b *Budget) Limit() int64 { return b.limit.Load() }
 
-// Grown returns the bytes by which the windows of open streams exceed their initial size.
+// Grown returns the bytes by which the windows of open streams exceed their
+// initial size.
 func (b *Budget) Grown() int64 { return b.grownBytes.Load() }
 
-// Divide fits the windows that streams begin with to the number of requests that are under way, so that all of them together have a quarter of the
-// limit, and returns the number up to which that holds; usual tells that it holds for fewer, too. Connections learn of it with their next request or
-// answer.
+// ScaleWindows adjusts the initial stream window to the number of in-flight
+// requests, so that their windows together use at most a quarter of the limit.
+// The chosen window stays valid for up to upTo requests. If usual is true, the
+// window has its normal size and also stays valid when the number of requests
+// falls. Each connection announces the new window with its next request or
+// response.
 func (b *Budget) ScaleWindows(requests int64) (upTo int64, usual bool) {
 	initial := int64(normalInitialWindow)
 	for initial > minInitialWindow && requests*initial > b.limit.Load()/4 {
@@ -65,10 +84,14 @@ func (b *Budget) ScaleWindows(requests int64) (upTo int64, usual bool) {
 	return b.limit.Load() / 4 / initial, initial == normalInitialWindow
 }
 
-// usualWindow is what streams begin with while they are few: [Options.InitialWindow], unless that is less.
+// normalInitialWindow is the initial stream window, in bytes, while few streams
+// are in flight. At this size the budget does not override
+// [Options.InitialWindow].
 const normalInitialWindow = 64 << 10
 
-// window is the first window for streams that would have so much by their connection's options; client tells that this side opens them.
+// initialWindow returns the initial window, in bytes, for the streams of a
+// connection whose configured window is usual. client indicates that the local
+// side opens the streams. A nil Budget returns usual.
 func (b *Budget) initialWindow(usual uint32, client bool) int64 {
 	size := int64(usual)
 	if b == nil {
@@ -78,14 +101,16 @@ func (b *Budget) initialWindow(usual uint32, client bool) int64 {
 		size = min(initial, size)
 	}
 	if !client {
-		if initial := b.tunnelWindow.Load(); initial > 0 && initial < normalInitialWindow { // when it is back at that, a larger one that is configured holds again
+		// Otherwise the configured window applies.
+		if initial := b.tunnelWindow.Load(); initial > 0 && initial < normalInitialWindow {
 			size = min(initial, size)
 		}
 	}
 	return size
 }
 
-// opened notes that clients have opened a tunnel, or (-1) that one has ended.
+// addTunnels records that a client opened a tunnel (n = 1) or that one closed
+// (n = -1). It halves or doubles the initial tunnel window if necessary.
 func (b *Budget) addTunnels(n int64) {
 	if b == nil {
 		return
@@ -95,22 +120,24 @@ func (b *Budget) addTunnels(n int64) {
 	switch {
 	case n > 0 && tunnels*initial > b.limit.Load()/2 && initial > minInitialWindow:
 		b.tunnelWindow.Store(initial / 2)
-	case n < 0 && initial < normalInitialWindow && tunnels*initial < b.limit.Load()/8: // a good deal fewer, so that it does not change all the time
+	case n < 0 && initial < normalInitialWindow && tunnels*initial < b.limit.Load()/8:
+		// Hysteresis, to avoid frequent changes.
 		b.tunnelWindow.Store(initial * 2)
 	}
 }
 
-// Queued returns the bytes that have been received and not been read.
+// Queued returns the number of bytes that have been received but not yet read.
 func (b *Budget) Queued() int64 { return b.queuedBytes.Load() }
 
-// grow reserves n bytes of window, or tells that there is no room.
+// reserveGrowth reserves n bytes of window growth. It returns false if the
+// budget has no capacity for them.
 func (b *Budget) reserveGrowth(n int64) bool {
 	if b == nil {
 		return true
 	}
 	maxGrowth := b.limit.Load() / 2
 	if initial := b.requestWindow.Load(); initial > 0 && initial < normalInitialWindow {
-		maxGrowth /= 4 // there is a crowd
+		maxGrowth /= 4 // many requests are in flight
 	}
 	if b.grownBytes.Add(n) > maxGrowth {
 		b.grownBytes.Add(-n)
@@ -131,7 +158,9 @@ func (b *Budget) addQueued(n int64) {
 	}
 }
 
-// Hold reserves n bytes for what somebody keeps of a message beyond its reading, or tells that there is no room. Release gives them back.
+// Hold reserves n bytes for a part of a message that the caller retains after
+// reading it. It returns false if that would exceed [Budget.Capacity]. The
+// caller must call [Budget.Release] to free the reservation.
 func (b *Budget) Hold(n int64) bool {
 	if b == nil {
 		return true
@@ -147,20 +176,22 @@ func (b *Budget) Hold(n int64) bool {
 // be called on a nil Budget.
 func (b *Budget) Capacity() int64 { return b.limit.Load() / 2 }
 
-// Release gives back what Hold has reserved.
+// Release frees n bytes that were reserved by [Budget.Hold].
 func (b *Budget) Release(n int64) {
 	if b != nil && n != 0 {
 		b.heldBytes.Add(-n)
 	}
 }
 
-// Held returns the bytes that Hold has reserved.
+// Held returns the number of bytes currently reserved by [Budget.Hold].
 func (b *Budget) Held() int64 { return b.heldBytes.Load() }
 
-// short tells whether windows have to shrink.
+// shouldShrinkWindows reports whether queued bytes exceed half the limit, in
+// which case receive windows must shrink.
 func (b *Budget) shouldShrinkWindows() bool {
 	return b != nil && b.queuedBytes.Load() > b.limit.Load()/2
 }
 
-// exhausted tells whether new streams have to be refused.
+// isExhausted reports whether queued bytes exceed the limit, in which case new
+// streams must be rejected.
 func (b *Budget) isExhausted() bool { return b != nil && b.queuedBytes.Load() > b.limit.Load() }

@@ -4,18 +4,23 @@ import (
 	"runtime"
 )
 
-// Bulk is what a transport may offer to connections that carry long bodies.
+// BulkTransport is an optional interface of a transport. It lets a connection
+// transfer large bodies with fewer copies and system calls.
 type BulkTransport interface {
-	// Bulk tells whether the rest is of use.
+	// SupportsBulk reports whether the connection should use ReadReady and
+	// WriteBuffers.
 	SupportsBulk() bool
-	// ReadReady is a Read that does not wait: ErrNotReady says that nothing has come.
+	// ReadReady is a non-blocking Read. It returns [ErrNotReady] if no data is
+	// available.
 	ReadReady(p []byte) (int, error)
-	// WriteBuffers writes all of bufs, in their order, with as few system calls as it can. It returns how many bytes it wrote.
+	// WriteBuffers writes all of bufs in order, with as few system calls as
+	// possible. It returns the number of bytes written.
 	WriteBuffers(bufs [][]byte) (int64, error)
 }
 
-// ErrNotReady is what Bulk.ReadReady returns instead of waiting. It is a temporary net.Error: crypto/tls, which may see it from
-// below, then reads on as if nothing had happened.
+// ErrNotReady is returned by [BulkTransport.ReadReady] when no data is
+// available. It is a temporary net.Error, so crypto/tls can continue reading
+// after it receives this error from the underlying connection.
 var ErrNotReady error = notReadyError{}
 
 type notReadyError struct{}
@@ -24,19 +29,26 @@ func (notReadyError) Error() string   { return "h2: no data available yet" }
 func (notReadyError) Timeout() bool   { return true }
 func (notReadyError) Temporary() bool { return true }
 
-// blockSize is the least that is handed on as a block; less is copied, so that a block's memory is half full at least.
+// minBlockSize is the smallest amount of data, in bytes, that is passed on as a
+// block without copying. Smaller amounts are copied, so that a block's memory
+// is always at least half full.
 const minBlockSize = defaultMaxFrameSize / 2
 
-// direct tells whether the reader is in a long DATA frame that a stream wants.
+// canReadDirect reports whether the reader is inside a large DATA frame whose
+// payload can be read directly into a stream's queue.
 func (c *Conn) canReadDirect() bool {
 	d := &c.reader.data
 	return c.bulk != nil && d.large && d.stream != nil
 }
 
-// bodies reads the rest of the DATA frame that the reader is in, and long DATA frames after it, from the transport into the memory
-// in which their streams queue them. Bytes are given to the streams when there are none to be had without waiting, or when there
-// are yieldAfter of them. What has been read of a frame that is not long DATA is left in head: n bytes. After an error
-// the batch that follows gives the streams their bytes.
+// readDirectFrames reads the rest of the current DATA frame, and any large DATA
+// frames that follow, from the transport directly into the chunks that their
+// streams will queue. It hands the data to the streams when a read would block
+// or when yieldAfterBytes have accumulated. After an error, the next batch does
+// so.
+//
+// It returns the number of bytes left in head, which are the start of a frame
+// that is not a large DATA frame.
 func (c *Conn) readDirectFrames(head []byte) (n int, err error) {
 	d := &c.reader.data
 	for {
@@ -47,7 +59,7 @@ func (c *Conn) readDirectFrames(head []byte) (n int, err error) {
 		}
 		for n = 0; n < frameHeaderLen; {
 			k, err := c.bulk.ReadReady(head[n:])
-			if err == ErrNotReady { //nolint:errorlint // it is not wrapped
+			if err == ErrNotReady { //nolint:errorlint // never wrapped
 				c.finishBatch()
 				return n, nil
 			}
@@ -64,14 +76,16 @@ func (c *Conn) readDirectFrames(head []byte) (n int, err error) {
 		if _, err := c.beginData(h, nil); err != nil {
 			return 0, err
 		}
-		if d.inProgress && d.stream == nil { // nobody wants it
+		if d.inProgress && d.stream == nil { // the payload will be discarded
 			c.finishBatch()
 			return 0, nil
 		}
 	}
 }
 
-// directData reads bytes of the open DATA frame into the memory of its stream, which only the reader sees until publish.
+// readDirectData reads payload of the current DATA frame into its stream's
+// pending chunk. Only the reader goroutine can see that chunk until
+// publishChunk is called.
 func (c *Conn) readDirectData() error {
 	r := &c.reader
 	d, v := &r.data, &r.data.stream.recv
@@ -80,7 +94,7 @@ func (c *Conn) readDirectData() error {
 	}
 	space := c.directReadSpace()
 	n, err := c.bulk.ReadReady(space)
-	if err == ErrNotReady { //nolint:errorlint // it is not wrapped
+	if err == ErrNotReady { //nolint:errorlint // never wrapped
 		c.finishBatch()
 		space = c.directReadSpace()
 		n, err = c.rw.Read(space)
@@ -99,7 +113,8 @@ func (c *Conn) readDirectData() error {
 	return err
 }
 
-// space is where the next bytes of the open DATA frame go.
+// directReadSpace returns the buffer that receives the next payload bytes of
+// the current DATA frame.
 func (c *Conn) directReadSpace() []byte {
 	d := &c.reader.data
 	v := &d.stream.recv
@@ -110,7 +125,8 @@ func (c *Conn) directReadSpace() []byte {
 	return room[:min(len(room), d.remaining)]
 }
 
-// publish gives the stream what was read for it directly.
+// publishChunk moves the data that was read directly for s into its receive
+// queue.
 func (c *Conn) publishChunk(s *Stream) {
 	v := &s.recv
 	b := v.pendingChunk
@@ -136,7 +152,8 @@ func (c *Conn) publishChunk(s *Stream) {
 	b.free()
 }
 
-// deliver ends a batch: it gives back the connection's credit, and wakes the streams that something has come for.
+// finishBatch ends a batch of frames. It returns connection credit to the peer,
+// and wakes or starts the goroutine of each stream that received something.
 func (c *Conn) finishBatch() {
 	r := &c.reader
 	for _, s := range r.streamsToWake {
@@ -151,7 +168,8 @@ func (c *Conn) finishBatch() {
 	r.bytesSinceYield += r.queuedBytes
 	r.queuedBytes = 0
 	if r.unreturnedCredit >= int64(c.opts.ConnWindow)/4 {
-		// Connection credit goes back whether streams are read or not: a stalled one must not hold up the others.
+		// Return connection credit whether or not the streams are being read,
+		// so that a stalled stream cannot block other streams.
 		c.sendWindowUpdate(0, uint32(r.unreturnedCredit))
 		r.window += r.unreturnedCredit
 		r.unreturnedCredit = 0
@@ -178,11 +196,14 @@ func (c *Conn) finishBatch() {
 	}
 }
 
-// yieldStarts is how many goroutines the reader starts before it lets them run. Most of them end, or wait with little; thousands that
-// wait for their turn, as when all clients come back at once, would take 8 KiB of stack each.
+// yieldAfterStarts is the number of goroutines that the reader starts before it
+// yields to them. Most of them then finish or block with little memory. Without
+// yielding, thousands of runnable goroutines, as when all clients resume at the
+// same time, would each use 8 KiB of stack.
 const yieldAfterStarts = 32
 
-// yieldAfter is how many body bytes the reader puts into queues before it lets the streams run that they are for. A reader that
-// goes on for as long as the transport has bytes fills queues with more than a processor's cache holds, and every copy
-// from there on waits for memory.
+// yieldAfterBytes is the number of body bytes that the reader queues before it
+// yields to the streams. A reader that continues for as long as the transport
+// has data queues more than the CPU cache holds, and every later copy then
+// waits for main memory.
 const yieldAfterBytes = 64 << 10

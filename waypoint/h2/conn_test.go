@@ -18,7 +18,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// pair is a server and a client of this package over TLS on loopback.
+// newConnPair returns a server and a client from this package, connected over
+// TLS on loopback.
 func newConnPair(t testing.TB, so, co Options, handler func(*Stream)) (server, client *Conn) {
 	t.Helper()
 	ready := make(chan *Conn, 1)
@@ -33,7 +34,8 @@ func newConnPair(t testing.TB, so, co Options, handler func(*Stream)) (server, c
 	return server, client
 }
 
-// rawClient is a peer that reads and writes frames only when told to.
+// dialRawClient connects to addr, sends the preface and SETTINGS, and returns a
+// framer with which the test reads and writes frames itself.
 func dialRawClient(t testing.TB, addr string) (*http2.Framer, net.Conn) {
 	t.Helper()
 	nc, err := tls.Dial("tcp", addr, clientTLS())
@@ -59,7 +61,6 @@ func waitDone(t testing.TB, c *Conn) error {
 
 func connectHead() *message.Head { return &message.Head{Method: "CONNECT", Authority: "10.0.0.1:80"} }
 
-// A peer that does not answer a PING loses its connection.
 func TestKeepaliveTimeoutClosesConnection(t *testing.T) {
 	done := make(chan error, 1)
 	addr := listenTLS(t, func(nc net.Conn) {
@@ -103,7 +104,8 @@ func TestShutdownGraceResetsStreams(t *testing.T) {
 	}
 }
 
-// A peer that reads nothing must not hold up the reader: PINGs and credit still arrive, other limits still hold.
+// TestBlockedOutputDoesNotBlockReader verifies that the reader keeps processing
+// frames and enforcing limits when the peer reads nothing.
 func TestBlockedOutputDoesNotBlockReader(t *testing.T) {
 	blocked := make(chan *Conn, 1)
 	addr := listenTLS(t, func(nc net.Conn) {
@@ -124,7 +126,7 @@ func TestBlockedOutputDoesNotBlockReader(t *testing.T) {
 	}
 	testutil.WaitFor(t, "the output is full and stays so", func() bool {
 		written := c.Stats().BytesWritten
-		time.Sleep(50 * time.Millisecond) // the kernel's buffers take some, too
+		time.Sleep(50 * time.Millisecond) // let the kernel's buffers fill too
 		return c.out.full.Load() && c.Stats().BytesWritten == written
 	})
 	before := c.Stats().BytesRead
@@ -136,7 +138,8 @@ func TestBlockedOutputDoesNotBlockReader(t *testing.T) {
 	if waiting > maxPendingOutput+2*maxSendFrameSize {
 		t.Errorf("%d bytes wait", waiting)
 	}
-	// A flood of PINGs whose answers are not read ends the connection.
+	// A flood of PINGs whose acknowledgments are not read closes the
+	// connection.
 	for range 3000 {
 		if err := fr.WritePing(false, [8]byte{1}); err != nil {
 			break
@@ -149,7 +152,8 @@ func TestBlockedOutputDoesNotBlockReader(t *testing.T) {
 
 func writeGet(t testing.TB, fr *http2.Framer, id uint32) {
 	t.Helper()
-	// Indexed :method GET, :scheme http, :path / and a literal :authority without indexing.
+	// Indexed :method GET, :scheme http, :path / and a literal :authority
+	// without indexing.
 	block := []byte{0x82, 0x86, 0x84, 0x01, 0x01, 'a'}
 	if err := fr.WriteHeaders(http2.HeadersFrameParam{StreamID: id, BlockFragment: block, EndHeaders: true,
 		EndStream: true}); err != nil {
@@ -180,7 +184,8 @@ func TestClientSeesBlockedOutput(t *testing.T) {
 	testutil.WaitFor(t, "it may open again", c.CanOpen)
 }
 
-// A head needs no window: it goes out while other streams have used up the connection's.
+// TestHeadersBypassFlowControl verifies that headers are sent even when other
+// streams have used up the connection window.
 func TestHeadersBypassFlowControl(t *testing.T) {
 	served := make(chan *Conn, 1)
 	addr := listenTLS(t, func(nc net.Conn) {
@@ -195,7 +200,9 @@ func TestHeadersBypassFlowControl(t *testing.T) {
 	fr, _ := dialRawClient(t, addr)
 	c := <-served
 	_ = fr.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: maxWindow})
-	const streams = 40 // each may use a little of what is left to small ones; see share.go
+	// Each stream may use only a little of the window reserved for small
+	// messages; see windowShare.
+	const streams = 40
 	for id := uint32(1); id < 2*streams; id += 2 {
 		writeGet(t, fr, id)
 	}
@@ -207,7 +214,7 @@ func TestHeadersBypassFlowControl(t *testing.T) {
 		}
 		switch f := f.(type) {
 		case *http2.DataFrame:
-			if got += len(f.Data()); got == defaultWindow { // all the connection's window is used
+			if got += len(f.Data()); got == defaultWindow { // the connection window is used up
 				c.out.mu.Lock()
 				if c.out.window != 0 {
 					t.Errorf("window %d", c.out.window)
@@ -247,7 +254,7 @@ func TestTunnelClose(t *testing.T) {
 		_, client := newConnPair(t, Options{}, Options{}, func(s *Stream) {
 			readHead(t, s)
 			_ = s.WriteHead(okResponse(), false)
-			_ = s.Await() // the bytes are there
+			_ = s.Await() // wait until the data has arrived
 			_, _ = s.Write([]byte("last words"))
 			_ = s.Tunnel().Close()
 		})
@@ -308,15 +315,17 @@ func TestCloseEndsABlockedWrite(t *testing.T) {
 			if err == nil {
 				t.Error("it wrote more than the window")
 			}
-		case <-time.After(500 * time.Millisecond): // before the linger's reset
+		case <-time.After(500 * time.Millisecond): // less than tunnelLingerTimeout
 			t.Error("Write still waits")
 		}
 	})
 }
 
-// A head that waits for room in the output learns that the connection has broken, although the connection does not know its stream yet.
+// TestBlockedHeadersFailOnConnectionLoss verifies that a WriteHead call that
+// waits for output space fails when the connection breaks, although its stream
+// is not yet registered with the connection.
 func TestBlockedHeadersFailOnConnectionLoss(t *testing.T) {
-	near, far := net.Pipe() // nobody reads from far
+	near, far := net.Pipe() // far is never read
 	c := NewClient(near, Options{})
 	served := make(chan error, 1)
 	go func() { served <- c.Serve() }()
@@ -335,7 +344,7 @@ func TestBlockedHeadersFailOnConnectionLoss(t *testing.T) {
 		go func() { heads <- s.WriteHead(long, true) }()
 	}
 	testutil.WaitFor(t, "the output is full", func() bool { return !c.CanOpen() })
-	time.Sleep(10 * time.Millisecond) // the others wait
+	time.Sleep(10 * time.Millisecond) // let the remaining writes block
 	_ = far.Close()
 	failed := 0
 	for range all {
@@ -371,7 +380,7 @@ func TestLargeMaxFrameSizeAppliesOnlyToData(t *testing.T) {
 		done <- NewServer(nc, Options{MaxFrameSize: 1 << 20}, echoHandler).Serve()
 	})
 	fr, nc := dialRawClient(t, addr)
-	block := []byte{0x83, 0x86, 0x84, 0x01, 0x01, 'a'} // POST / on a
+	block := []byte{0x83, 0x86, 0x84, 0x01, 0x01, 'a'} // POST / with authority "a"
 	_ = fr.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: block, EndHeaders: true})
 	if err := fr.WriteData(1, true, make([]byte, 60<<10)); err != nil {
 		t.Fatal(err)
@@ -384,7 +393,9 @@ func TestLargeMaxFrameSizeAppliesOnlyToData(t *testing.T) {
 	}
 }
 
-// Whoever learns that a stream has ended may open the next one: neither side counts it any more.
+// TestStreamSlotIsReusableImmediately verifies that a client at the stream
+// limit can open a new stream as soon as it sees one end, because neither side
+// counts the ended stream any longer.
 func TestStreamSlotIsReusableImmediately(t *testing.T) {
 	const slots = 4
 	server, client := newConnPair(t, Options{MaxConcurrentStreams: slots}, Options{PeerMaxStreams: slots},
@@ -431,7 +442,8 @@ func TestOnResetReportsEarlierReset(t *testing.T) {
 	if !errors.As(err, &e) || !e.IsRefusedStream() {
 		t.Fatal(err)
 	}
-	// ReadHead knows of the reset a moment before it is reported: the call comes within OnReset or right after it.
+	// ReadHead sees the reset just before it is reported, so the callback runs
+	// either during OnReset or shortly afterward.
 	called := make(chan *message.ResetError, 1)
 	s.OnReset(func(got *message.ResetError) { called <- got })
 	select {
@@ -448,7 +460,8 @@ func TestOnResetReportsEarlierReset(t *testing.T) {
 	}
 }
 
-// Thousands of idle tunnels hold next to nothing: the bound is for both ends, which live in this process.
+// TestIdleTunnelMemoryUse verifies that each of thousands of idle tunnels uses
+// little memory. The limit covers both ends, because both run in this process.
 func TestIdleTunnelMemoryUse(t *testing.T) {
 	const conns, streams = 40, 99
 	addr := startServer(t, func(s *Stream) {
@@ -479,7 +492,8 @@ func TestIdleTunnelMemoryUse(t *testing.T) {
 	}
 }
 
-// HTTP/2 inside an HBONE tunnel: a connection whose transport is a stream of another.
+// TestConnectionInsideATunnel verifies HTTP/2 inside an HBONE tunnel, where the
+// transport of one connection is a stream of another.
 func TestConnectionInsideATunnel(t *testing.T) {
 	outerServer, outerClient := newConnPair(t, Options{}, Options{}, func(s *Stream) {
 		readHead(t, s)
@@ -493,7 +507,9 @@ func TestConnectionInsideATunnel(t *testing.T) {
 	var all sync.WaitGroup
 	_, want := readChecksum(t, &patternReader{n: 1 << 20})
 	streams := make([]*Stream, 20)
-	for i := range streams { // before any has a body: a connection whose output is full opens none
+	// Open all streams before sending bodies, because Open fails while the
+	// output is full.
+	for i := range streams {
 		streams[i] = openStream(t, inner,
 			&message.Head{Method: "POST", Scheme: "http", Authority: "a", Path: "/"}, false)
 	}

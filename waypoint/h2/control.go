@@ -7,8 +7,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// settingsCost is how many control frames one setting counts for, and SETTINGS without any: it may touch every stream, and a frame has room
-// for 2,730.
+// settingsCost is the number of control frames that each setting, or an empty
+// SETTINGS frame, counts as in the rate limit. A setting may affect every
+// stream, and one frame can hold 2,730 settings.
 const settingsCost = 10
 
 func (c *Conn) onSettings(h frameHeader, p []byte) error {
@@ -36,7 +37,8 @@ func (c *Conn) onSettings(h frameHeader, p []byte) error {
 		c.scheduleTimer(time.Now())
 		c.mu.Unlock()
 	}
-	// One step, so that no stream sends what the settings allow before they are acknowledged.
+	// Apply and acknowledge the settings under one lock, so that no stream
+	// relies on them before the acknowledgment is queued.
 	c.out.mu.Lock()
 	defer c.out.mu.Unlock()
 	for ; len(p) > 0; p = p[6:] {
@@ -52,7 +54,7 @@ func (c *Conn) onSettings(h frameHeader, p []byte) error {
 	return nil
 }
 
-// apply takes one setting. Callers hold out.mu.
+// applySetting applies one of the peer's settings. The caller must hold out.mu.
 func (c *Conn) applySetting(s setting) error {
 	o := &c.out
 	switch s.id {
@@ -85,11 +87,12 @@ func (c *Conn) applySetting(s setting) error {
 	return nil
 }
 
-// largestFrame is the longest frame that we send, whatever the peer takes: longer ones save nothing and keep the streams
-// beside them waiting.
+// maxSendFrameSize is the size of the largest frame that is sent, even if the
+// peer accepts more. Larger frames save nothing and delay other streams.
 const maxSendFrameSize = 32 << 10
 
-// applyWindow changes the sending window of every stream (RFC 9113, 6.9.2). Callers hold out.mu.
+// applyPeerWindow adjusts the send window of every stream to the peer's new
+// SETTINGS_INITIAL_WINDOW_SIZE (RFC 9113, 6.9.2). The caller must hold out.mu.
 func (c *Conn) applyPeerWindow(size int64) error {
 	delta := size - c.out.peerWindow
 	c.out.peerWindow = size
@@ -176,16 +179,18 @@ func (c *Conn) onRSTStream(h frameHeader, p []byte) error {
 	responded := s.send.sentData
 	c.out.mu.Unlock()
 	s.fail(&message.ResetError{Code: message.ResetCode(binary.BigEndian.Uint32(p)), Remote: true})
-	// A rapid reset attack needs a client that does not wait for responses. Healthy
-	// clients do reset streams that have delivered data: ztunnel does so when an
-	// application aborts a connection, and one HBONE connection carries many of those.
+	// A rapid reset attack needs a client that does not wait for responses.
+	// Healthy clients do reset streams that have delivered data: ztunnel does
+	// so when an application aborts a connection, and one HBONE connection
+	// carries many of those.
 	if c.isClient || responded {
 		return nil
 	}
 	return c.chargeReset()
 }
 
-// onPriority only checks: priorities are deprecated (RFC 9113, 5.3.2), and nothing here follows them.
+// onPriority validates a PRIORITY frame and otherwise ignores it, because
+// priorities are deprecated (RFC 9113, 5.3.2).
 func (c *Conn) onPriority(h frameHeader, p []byte) error {
 	if err := c.chargeControlFrames(1, "PRIORITY"); err != nil {
 		return err
@@ -201,7 +206,7 @@ func (c *Conn) onPriority(h frameHeader, p []byte) error {
 		return c.resetForPeerError(s, code, "invalid PRIORITY frame")
 	}
 	if c.isIdleStream(h.streamID) {
-		// A stream that is idle cannot be reset (RFC 9113, 6.4).
+		// An idle stream cannot be reset (RFC 9113, 6.4).
 		return newConnError(code, "invalid PRIORITY frame on an idle stream")
 	}
 	return nil
@@ -215,7 +220,7 @@ func (c *Conn) onGoAway(_ frameHeader, p []byte) error {
 	code := message.ResetCode(binary.BigEndian.Uint32(p[4:]))
 	reason := string(p[8:min(len(p), 8+256)])
 	if !c.isClient {
-		return nil // it says only that the client takes no pushed streams
+		return nil // a client's GOAWAY only affects push
 	}
 	var refused []*Stream
 	c.mu.Lock()

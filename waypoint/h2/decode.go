@@ -12,35 +12,41 @@ import (
 type blockKind uint8
 
 const (
-	blockDiscard  blockKind = iota // decoded only to keep the HPACK state
+	blockDiscard  blockKind = iota // decoded only to keep HPACK in sync
 	blockRequest                   // opens a stream
 	blockResponse                  // informational or final
 	blockTrailer
 )
 
-// block is the header block that the reader is in the middle of: HEADERS and perhaps CONTINUATION. Fields are checked as the
+// A headerBlock is the header block that the reader is currently processing: a
+// HEADERS frame and any CONTINUATION frames. Headers are validated as the HPACK
 // decoder emits them (RFC 9113, 8.2 and 8.3).
 type headerBlock struct {
-	incomplete    bool   // END_HEADERS has not come
-	fragments     []byte // what has come until then; the decoder would keep the memory that it takes for as long as the connection lasts
+	incomplete bool // END_HEADERS has not arrived yet
+	// fragments accumulates the block until END_HEADERS arrives. If the HPACK
+	// decoder buffered it instead, it would keep that memory for the life of
+	// the connection.
+	fragments     []byte
 	kind          blockKind
 	streamID      uint32
-	endStream     bool // END_STREAM
+	endStream     bool // END_STREAM is set
 	stream        *Stream
 	continuations int
-	resetCode     message.ResetCode // that a block leads to which is discarded; NoError: none
+	// resetCode is the code with which the stream is reset after a discarded
+	// block. NoError means that no reset is sent.
+	resetCode message.ResetCode
 
-	head *message.Head // where the fields go; nil: discarded
+	head *message.Head // receives the headers; nil to discard
 
 	maxSize, maxFields int
 	size, fieldCount   int
 	tooLarge           bool
-	malformedReason    string // what is malformed; "" if nothing is
+	malformedReason    string // empty if the block is well-formed
 
-	allowExtendedConnect bool // extended CONNECT may be used
-	sawRegularHeader     bool // a regular field came
+	allowExtendedConnect bool // RFC 8441 is enabled
+	sawRegularHeader     bool
 	seenPseudo           pseudoHeaderSet
-	contentLength        int64 // -1: none
+	contentLength        int64 // -1 if absent
 	cookieCrumbs         []string
 	cookieIndex          int
 }
@@ -56,7 +62,8 @@ const (
 	pseudoStatus
 )
 
-// begin makes b ready for the fields of the next block.
+// begin prepares b for a new block of the given kind, whose headers are stored
+// in head.
 func (b *headerBlock) begin(kind blockKind, head *message.Head) {
 	b.kind, b.head = kind, head
 	b.size, b.fieldCount, b.tooLarge, b.malformedReason = 0, 0, false, ""
@@ -72,7 +79,8 @@ func (b *headerBlock) markMalformed(reason string) {
 	}
 }
 
-// emit takes one field from the decoder. It returns false when no more fields are wanted.
+// addField validates and stores one header from the HPACK decoder. It returns
+// false once the block exceeds the size or count limit.
 func (b *headerBlock) addField(f hpack.HeaderField) bool {
 	b.size += len(f.Name) + len(f.Value) + 32
 	b.fieldCount++
@@ -111,7 +119,7 @@ func (b *headerBlock) addField(f hpack.HeaderField) bool {
 			return true
 		}
 	case header.ContentLength:
-		n, ok := header.ParseContentLength(f.Value) // no space around it (RFC 9113, 8.2.1)
+		n, ok := header.ParseContentLength(f.Value) // not trimmed (RFC 9113, 8.2.1)
 		if !ok || b.contentLength >= 0 {
 			b.markMalformed("invalid or duplicate content-length")
 			return true
@@ -177,7 +185,8 @@ func (b *headerBlock) addPseudoHeader(name, value string) {
 	b.seenPseudo |= which
 }
 
-// tooMuch says which limit a head is above whose tooLarge is set.
+// limitError returns the error for the limit that the block exceeded. It must
+// be called only if b.tooLarge is set.
 func (b *headerBlock) limitError() *message.MalformedError {
 	if b.fieldCount > b.maxFields {
 		return message.TooManyHeaders("http2", b.maxFields)
@@ -185,7 +194,8 @@ func (b *headerBlock) limitError() *message.MalformedError {
 	return message.HeadersTooLarge("http2", b.maxSize)
 }
 
-// finish makes the checks that need the whole block. What it finds is in b.bad and b.tooLarge.
+// finish performs the checks that require the complete block, and joins cookie
+// headers. It records a failure in b.malformedReason.
 func (b *headerBlock) finish() {
 	if b.malformedReason != "" || b.tooLarge || b.head == nil {
 		return
@@ -229,7 +239,8 @@ func (b *headerBlock) finishRequest() {
 		b.markMalformed(":protocol is not a valid token or is used without CONNECT")
 	case h.Method == "CONNECT" && !extended:
 		if b.seenPseudo&(pseudoScheme|pseudoPath) != 0 || h.Authority == "" {
-			b.markMalformed("CONNECT requires :authority and must not have :scheme or :path") // RFC 9113, 8.5
+			// RFC 9113, 8.5.
+			b.markMalformed("CONNECT requires :authority and must not have :scheme or :path")
 		}
 	case !validScheme(h.Scheme):
 		b.markMalformed(":scheme is missing or invalid")
@@ -242,7 +253,9 @@ func (b *headerBlock) finishRequest() {
 	}
 }
 
-// hostAsAuthority takes Host out of the fields: it must say the same as :authority (RFC 9113, 8.3.1).
+// mergeHostHeader removes the Host header and uses it as the authority if
+// :authority is absent. It marks the block as malformed and returns false if
+// Host is duplicated or differs from :authority (RFC 9113, 8.3.1).
 func (b *headerBlock) mergeHostHeader() bool {
 	switch b.head.Fields.Count(header.Host) {
 	case 0:
@@ -265,8 +278,10 @@ func (b *headerBlock) mergeHostHeader() bool {
 
 func isDigit(c byte) bool { return c >= '0' && c <= '9' }
 
-// validMethod admits tokens without small letters. Methods are case-sensitive, and a policy about DELETE is not about "delete"; but there are
-// servers that take the one for the other. HTTP/1.1 knows no such methods either, while Envoy lets them pass in HTTP/2.
+// validMethod reports whether s is a token without lowercase letters. Methods
+// are case-sensitive, so a policy for DELETE does not match "delete", but some
+// servers treat the two as the same. The HTTP/1.1 codec rejects such methods
+// too. Envoy accepts them in HTTP/2.
 func validMethod(s string) bool {
 	for i := 0; i < len(s); i++ {
 		if s[i] >= 'a' && s[i] <= 'z' {
@@ -276,8 +291,9 @@ func validMethod(s string) bool {
 	return header.ValidToken(s)
 }
 
-// validAuthority admits the characters of host and port (RFC 3986, 3.2.2): no userinfo, no path, no space. Whether the port is
-// one, and leads anywhere, is for whoever dispatches on it.
+// validAuthority reports whether s contains only characters allowed in a host
+// and port (RFC 3986, 3.2.2), which excludes userinfo, paths and spaces.
+// Validating the port is left to the code that routes on it.
 func validAuthority(s string) bool {
 	for i := 0; i < len(s); i++ {
 		switch c := s[i]; {

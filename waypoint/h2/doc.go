@@ -1,45 +1,61 @@
-// Package h2 is an HTTP/2 connection (RFC 9113), as a server and as a client. The waypoint uses it for HBONE, which is CONNECT
-// tunnels over TLS, and for HTTP/2 inside those tunnels.
+// Package h2 implements the server and client sides of an HTTP/2 connection
+// (RFC 9113). The waypoint uses it for HBONE, which carries CONNECT tunnels
+// over TLS, and for HTTP/2 inside those tunnels.
 //
 //	bytes in ─► reader goroutine ─► streams' receive queues ─► one goroutine per stream
-//	                 │ control frames                                │ frames
-//	                 ▼                                               ▼
+//	                 │ control frames                               │ frames
+//	                 ▼                                              ▼
 //	bytes out ◄── writer goroutine ◄──────────── the connection's output buffer
 //
-// The shape is what makes it fast. The reader takes what the transport has (a TLS record), parses every frame in it and wakes
-// each stream once. Streams append frames to one output buffer; the writer yields the processor once before it writes, so that
-// all streams of a batch have added their part, and then sends everything in one Write. A write per frame costs five times as
-// much CPU.
+// The package is fast because it works in batches. The reader reads the bytes
+// that the transport has available (a TLS record), parses every frame in them,
+// and wakes each stream once. Streams append frames to a single output buffer.
+// The writer yields the CPU once before it writes, so that all streams of a
+// batch can add their frames, and then sends everything in one Write. One write
+// per frame costs five times as much CPU.
 //
-// # What it promises
+// # Guarantees
 //
-//   - The reader never waits for a stream or for the output. A PING is answered while every stream is stalled.
-//   - A stream that nobody reads does not hold up its neighbours: the connection's window is given back as bytes arrive, a
-//     stream's only as they are read. What can pile up is therefore the sum of the streams' windows; see [Budget].
-//   - What breaks one stream resets that stream (malformed head, window overflow, one stream too many); only what RFC 9113
-//     calls a connection error, and the abuse limits ([Limits]), end the connection. Envoy ends the connection for several of
-//     the former.
-//   - The peer's END_STREAM is a half-close: the other direction goes on.
-//   - An idle stream holds its own struct and no buffer, an idle connection a 4 KiB read buffer.
+//   - The reader never waits for a stream or for the output. A PING is
+//     acknowledged even while every stream is stalled.
+//   - A stream that is not being read does not block other streams. Connection
+//     credit is returned as bytes arrive, and stream credit only as they are
+//     read. Buffered data is therefore limited by the sum of the stream
+//     windows; see [Budget].
+//   - An error on one stream (malformed headers, a window overflow, or
+//     exceeding the stream limit) resets only that stream. The connection
+//     closes only on an RFC 9113 connection error or when the peer exceeds one
+//     of the [Limits]. Envoy closes the connection for several of these stream
+//     errors.
+//   - The peer's END_STREAM is a half-close. The other direction stays open.
+//   - An idle stream holds only its struct and no buffer. An idle connection
+//     holds a 4 KiB read buffer.
 //
-// # Decisions where RFC 9113 leaves room
+// # Choices that RFC 9113 leaves open
 //
-//   - Space and tab around a field value are cut off, as an HTTP/1.1 hop would do (RFC 9110, 5.5); senders that use Go or
-//     curl do produce them. Every other control character makes the message malformed.
-//   - Of a request whose header list is over the limit the handler gets what came until then, with a *message.Malformed: it answers 431, and has a record.
-//   - Other malformed requests are reset with PROTOCOL_ERROR, as Envoy does; the handler does not see them.
-//   - Cookie lines are joined into one with "; " (8.2.3), at the place of the first, and each counts 32 bytes more towards the
-//     header list.
-//   - Host without :authority becomes the authority; one that differs from :authority is malformed.
-//   - Extended CONNECT (RFC 8441) is read as GET with Upgrade, and its 200 as 101, so that policy and the HTTP/1.1 side see one
-//     form; Envoy does the same.
-//   - After a reset by the peer, bytes that were received but not read are dropped. Only a client's tunnel gives them before the error,
-//     as Linux does after RST.
+//   - Spaces and tabs around a header value are trimmed, as an HTTP/1.1 hop
+//     would do (RFC 9110, 5.5), because senders that use Go or curl do produce
+//     them. Any other control character makes the message malformed.
+//   - If a request's header list exceeds the limit, the handler receives the
+//     headers decoded so far together with a *message.MalformedError, so that
+//     it can respond with 431 and record the request.
+//   - Other malformed requests are reset with PROTOCOL_ERROR, as in Envoy. The
+//     handler does not see them.
+//   - Cookie headers are joined with "; " (RFC 9113, 8.2.3) at the position of
+//     the first one. Each one adds 32 bytes of overhead to the header list
+//     size.
+//   - If :authority is absent, the Host header becomes the authority. A Host
+//     header that differs from :authority is malformed.
+//   - Extended CONNECT (RFC 8441) is presented as GET with Upgrade, and its 200
+//     response as 101, so that policies and the HTTP/1.1 side see a single
+//     form. Envoy does the same.
+//   - When the peer resets a stream, bytes that were received but not read are
+//     discarded. The exception is a client's tunnel, which returns them before
+//     the error, as Linux does after a TCP RST.
 //
 // # Locks
 //
-// Taken in this order, never the other way: Conn.out.mu (output, HPACK encoder, sending windows), Conn.mu (the set of streams), a
-// stream's recv.mu (receiving side). No callback runs under a lock.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// Locks are always acquired in this order: Conn.out.mu (output buffer, HPACK
+// encoder, send windows), Conn.mu (the set of streams), and a stream's recv.mu
+// (receive state). No callback runs while a lock is held.
 package h2

@@ -10,16 +10,19 @@ import (
 	"golang.org/x/net/http2/hpack"
 )
 
-// encoderTableSize is how much HPACK state we keep for a peer that allows more: 4096 bytes, the default of RFC 7541.
+// encoderTableSize is the maximum size of the HPACK encoder's dynamic table, in
+// bytes, even if the peer allows more. It is the default of RFC 7541.
 const encoderTableSize = 4096
 
-// headEncoder turns heads into header blocks. It belongs to output.mu, since the order of its calls must be the order of the
-// frames.
+// A headerEncoder encodes headers as HPACK header blocks. It is guarded by
+// output.mu, because blocks must be encoded in the order in which their frames
+// are sent.
 type headerEncoder struct {
 	hpack *hpack.Encoder
 	out   *output
 	cache indexCache
-	// resized: the next field is preceded by the size of the table (RFC 7541, 4.2), which package hpack writes.
+	// sizeUpdatePending is set when a dynamic table size update (RFC 7541, 4.2)
+	// must precede the next header. Package hpack writes that update.
 	sizeUpdatePending bool
 }
 
@@ -31,8 +34,10 @@ func (e *headerEncoder) setTableSize(n uint32) {
 	e.sizeUpdatePending = true
 }
 
-// field writes one field. A field that is in the table, as most are, is one or two bytes that the memo knows; one that stays out
-// of it is written here; the table itself is package hpack's.
+// writeField encodes one header. Most headers are already in the HPACK table,
+// and their one or two bytes are copied from the cache. A header that is never
+// indexed is written directly. All other headers go through package hpack,
+// which owns the table.
 func (e *headerEncoder) writeField(name, value string, neverIndex bool) {
 	b := e.out.pendingBuffer()
 	if neverIndex && !e.sizeUpdatePending {
@@ -44,10 +49,11 @@ func (e *headerEncoder) writeField(name, value string, neverIndex bool) {
 		b.b = append(b.b, m.encoded[:m.encodedLen]...)
 		return
 	}
-	// What enters the table stays for long, and may be a part of a block that holds a whole head, or several.
+	// Copy the strings. Table entries are long-lived, and a substring could
+	// keep alive a buffer that holds the headers of one or more whole messages.
 	name, value = strings.Clone(name), strings.Clone(value)
 	at := len(b.b)
-	// Its error is that of output.Write, which has none.
+	// WriteField can only return errors from output.Write, which never fails.
 	_ = e.hpack.WriteField(hpack.HeaderField{Name: name, Value: value, Sensitive: neverIndex})
 	b = e.out.pendingBuffer()
 	e.cache.record(m, name, value, b.b[at:])
@@ -63,7 +69,7 @@ func (e *headerEncoder) writeRequest(h *message.Head) {
 		e.writeField(":method", "CONNECT", false)
 		e.writeField(":protocol", h.Upgrade, false)
 		e.writeTarget(h)
-	case h.Method == "CONNECT": // RFC 9113, 8.5: nothing else
+	case h.Method == "CONNECT": // no :scheme or :path (RFC 9113, 8.5)
 		e.writeField(":method", h.Method, false)
 		e.writeField(":authority", h.Authority, false)
 	default:
@@ -75,15 +81,18 @@ func (e *headerEncoder) writeRequest(h *message.Head) {
 
 func (e *headerEncoder) writeTarget(h *message.Head) {
 	e.writeField(":scheme", cmp.Or(h.Scheme, "http"), false)
-	// A path with a query is rarely sent twice; in the table it would only push out what is.
+	// A path with a query is rarely sent twice. Indexing it would only evict
+	// more useful table entries.
 	e.writeField(":path", h.Path, strings.IndexByte(h.Path, '?') >= 0)
 	if h.Authority != "" {
 		e.writeField(":authority", h.Authority, false)
 	}
 }
 
-// response writes a response head; tunnel: it answers CONNECT, so that a 2xx has no content (RFC 9110, 9.3.6), and ztunnel
-// breaks off if it claims a length.
+// writeResponse encodes response headers. If tunnel is true, they respond to a
+// CONNECT request, and Content-Length is omitted from a 2xx response. Such a
+// response has no content (RFC 9110, 9.3.6), and ztunnel aborts if it declares
+// a length.
 func (e *headerEncoder) writeResponse(h *message.Head, tunnel bool) {
 	e.writeField(":status", formatStatus(h.Status), false)
 	e.writeFields(&h.Fields, tunnel && h.Status/100 == 2)
@@ -97,14 +106,15 @@ func (e *headerEncoder) writeFields(f *header.Fields, noLength bool) {
 			continue
 		}
 		if strings.HasPrefix(l.Name, ":") {
-			continue // would be read as a pseudo-header
+			continue // would be parsed as a pseudo-header
 		}
 		e.writeField(l.Name, l.Value, isNeverIndexed(l))
 	}
 }
 
-// neverIndexed tells which fields stay out of the compression state: secrets, since an attacker who can add fields of his own
-// could guess them by the size of the frames (RFC 7541, 7.1.3), and values that are new in every message.
+// isNeverIndexed reports whether f must stay out of the HPACK table. This
+// applies to values that differ in every message, and to secrets, which an
+// attacker who can add headers could guess from frame sizes (RFC 7541, 7.1.3).
 func isNeverIndexed(f *header.Field) bool {
 	switch f.ID {
 	case header.Authorization, header.Cookie:
@@ -129,7 +139,8 @@ var statusDigits = func() string {
 	return b.String()
 }()
 
-// statusText is strconv.Itoa for three digits, without an allocation.
+// formatStatus returns the three-digit status code as a string, without
+// allocating. It returns "500" if status is out of range.
 func formatStatus(status int) string {
 	if status < 100 || status > 999 {
 		status = 500
@@ -138,41 +149,49 @@ func formatStatus(status int) string {
 	return statusDigits[i : i+3]
 }
 
-// fieldMemo remembers how fields that are in the compression table were written last, so that a head that is like the one before
-// costs a comparison by field. Package hpack hashes name and value twice for each; that was a seventh of what a gRPC call cost.
+// An indexCache caches the encoding of headers that are in the HPACK table, so
+// that a repeated header costs only a comparison. Package hpack hashes the name
+// and value of each header twice, which was a seventh of the cost of a gRPC
+// call.
 //
-// An index counts from the newest entry, so all that is known is void once an entry is added (RFC 7541, 2.3.3). That is rare on a
-// connection in use: what is new in every message does not go into the table (neverIndexed).
+// HPACK indexes count from the newest entry, so adding an entry invalidates the
+// whole cache (RFC 7541, 2.3.3). That is rare on an established connection,
+// because values that differ in every message are not indexed (see
+// isNeverIndexed).
 type indexCache struct {
-	slots *[indexCacheSlots]indexCacheSlot // nil until the first field
-	// generation is the number of times that the table has changed, plus one: an empty slot belongs to none.
+	slots *[indexCacheSlots]indexCacheSlot // allocated on first use
+	// generation is the number of times that the HPACK table has changed, plus
+	// one, so that an empty slot is never valid.
 	generation uint32
 }
 
-// memoSlots is several times the number of fields of a usual request, since where a field goes is a matter of chance, and two that
-// share a slot are both written the long way.
+// The cache has several times as many slots as a typical request has headers.
+// Slots are chosen by hash, and two headers that collide both take the slow
+// path.
 const (
 	indexCacheBits  = 6
 	indexCacheSlots = 1 << indexCacheBits
 )
 
-// mix hashes what tells texts in heads apart: their length, last byte, and one in the middle.
+// mixHash adds s to the hash h. It uses only the length, the last byte and the
+// middle byte, which are usually enough to distinguish header strings.
 func mixHash(h uint32, s string) uint32 {
-	h += uint32(len(s)) //nolint:gosec // of a header
+	h += uint32(len(s)) // a header length fits
 	if s != "" {
 		h = h<<12 ^ uint32(s[len(s)-1])<<6 ^ uint32(s[len(s)/2])
 	}
-	return h * 2654435761 // 2^32 over the golden ratio: Knuth's multiplicative hashing
+	return h * 2654435761 // Knuth's constant, 2^32 / golden ratio
 }
 
 type indexCacheSlot struct {
 	name, value string
 	generation  uint32
 	encodedLen  uint8
-	encoded     [3]byte // an index of the table that we keep has two bytes at most
+	encoded     [3]byte // an index needs at most two bytes
 }
 
-// slot returns where a field is or would be. Which field is there, knows tells.
+// slotFor returns the cache slot for a header. The slot may hold a different
+// header; use isHit to check.
 func (m *indexCache) slotFor(name, value string) *indexCacheSlot {
 	if m.slots == nil {
 		m.slots, m.generation = new([indexCacheSlots]indexCacheSlot), m.generation+1
@@ -185,24 +204,27 @@ func (m *indexCache) isHit(s *indexCacheSlot, name, value string) bool {
 	return s.generation == m.generation && s.name == name && s.value == value
 }
 
-// learn takes what a field has become. It keeps the texts.
+// record updates the cache after package hpack encoded a header as code. It
+// stores an indexed representation in s, and invalidates the cache if the
+// header was added to the table. It retains name and value.
 func (m *indexCache) record(s *indexCacheSlot, name, value string, code []byte) {
 	switch {
 	case len(code) == 0:
 	case code[0]&0x80 != 0: // indexed (RFC 7541, 6.1)
 		if len(code) <= len(s.encoded) {
 			s.name, s.value, s.generation = name, value, m.generation
-			s.encodedLen = uint8(copy(s.encoded[:], code)) //nolint:gosec // at most 3
+			s.encodedLen = uint8(copy(s.encoded[:], code)) // at most 3
 		}
-	case code[0]&0x40 != 0: // added to the table (6.2.1)
+	case code[0]&0x40 != 0: // added to the table (RFC 7541, 6.2.1)
 		m.invalidate()
 	}
 }
 
 func (m *indexCache) invalidate() { m.generation++ }
 
-// appendLiteral writes a field that never enters a table (RFC 7541, 6.2.3), its texts as they are: Huffman's code would save a
-// dozen bytes and cost both sides more than it takes to encrypt and copy them.
+// appendLiteral appends a header as a never-indexed literal (RFC 7541, 6.2.3).
+// It does not use Huffman coding, which would save a dozen bytes but cost both
+// sides more than encrypting and copying those bytes.
 func appendLiteral(b []byte, name, value string) []byte {
 	if i := staticNameIndex(name); i > 0 {
 		b = appendHPACKInt(b, 0x10, 4, i)
@@ -213,8 +235,9 @@ func appendLiteral(b []byte, name, value string) []byte {
 	return append(appendHPACKInt(b, 0, 7, uint(len(value))), value...)
 }
 
-// staticName returns the index in the static table (RFC 7541, appendix A) of those names whose fields are never indexed; 0: it
-// has none.
+// staticNameIndex returns the index in the HPACK static table (RFC 7541,
+// appendix A) of a header name that is sent as a never-indexed literal. It
+// returns 0 for any other name.
 func staticNameIndex(name string) uint {
 	switch name {
 	case ":path":
@@ -237,7 +260,9 @@ func staticNameIndex(name string) uint {
 	return 0
 }
 
-// appendInt writes an integer with a prefix of so many bits (RFC 7541, 5.1); first holds the bits before it.
+// appendHPACKInt appends n as an HPACK integer with a prefix of the given
+// number of bits (RFC 7541, 5.1). first holds the bits that precede the prefix
+// in the first byte.
 func appendHPACKInt(b []byte, first byte, bits, n uint) []byte {
 	limit := uint(1)<<bits - 1
 	if n < limit {

@@ -8,8 +8,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// FuzzHeads: whatever heads follow each other, and however the peer changes its table between them, a decoder that knows nothing of the
-// memo reads what went in. Each three bytes are a step: a field, the end of a head, or another table size.
+// FuzzHeads verifies that package hpack's decoder recovers any sequence of
+// encoded headers, whatever table size changes occur between blocks. Every
+// three input bytes form one step, which adds a header, ends a block or changes
+// the table size.
 func FuzzHeads(f *testing.F) {
 	f.Add([]byte{1, 5, 9, 2, 5, 9, 0, 0, 0, 1, 5, 9, 2, 5, 9, 0, 0, 0})
 	f.Add([]byte{1, 200, 0, 0, 0, 0, 255, 3, 0, 1, 200, 0, 0, 0, 0, 1, 200, 0, 0, 0, 0})
@@ -17,7 +19,9 @@ func FuzzHeads(f *testing.F) {
 	names := []string{
 		"", "x-request-id", "user-agent", "content-type", "cookie", "authorization", "x-other", "etag", "grpc-timeout",
 	}
-	text := string(make([]byte, 1024)) // of which values are parts; what the bytes are does not matter to the table
+	// Header values are slices of text. Their content does not matter to the
+	// table.
+	text := string(make([]byte, 1024))
 	f.Fuzz(func(t *testing.T, steps []byte) {
 		var o output
 		o.init(nil)
@@ -45,7 +49,9 @@ func FuzzHeads(f *testing.F) {
 				o.buf.b, resized = o.buf.b[:0], false
 				h.Reset()
 			case kind == 255:
-				if !resized { // once by block: package hpack's decoder takes a second announcement for one in the middle
+				// Resize at most once per block. Package hpack's decoder treats
+				// a second size update as one in the middle of the block.
+				if !resized {
 					o.enc.setTableSize(uint32(a) * uint32(b))
 				}
 				resized = true

@@ -12,18 +12,20 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// Whatever the order of heads and of changes of the table, a decoder reads what went in. The decoder is package hpack's, and knows
-// nothing of the memo.
+// TestHeaderEncodingRoundTrip verifies that package hpack's decoder, which is
+// independent of the index cache, recovers random sequences of headers across
+// table size changes.
 func TestHeaderEncodingRoundTrip(t *testing.T) {
 	for seed := range uint64(50) {
-		r := rand.New(rand.NewPCG(seed, 1)) //nolint:gosec // a test
+		r := rand.New(rand.NewPCG(seed, 1)) // test data
 		var o output
 		o.init(nil)
 		d := hpack.NewDecoder(4096, nil)
 		for i := range 300 {
 			if r.IntN(40) == 0 {
-				// Once by block: package hpack's decoder takes a second announcement for one in the middle.
-				o.enc.setTableSize(uint32(r.IntN(300))) //nolint:gosec // small
+				// Resize at most once per block. Package hpack's decoder treats
+				// a second size update as one in the middle of the block.
+				o.enc.setTableSize(uint32(r.IntN(300))) // the value is small
 			}
 			h := message.Head{Method: "GET", Path: fmt.Sprint("/", r.IntN(4)), Authority: "a"}
 			if r.IntN(3) == 0 {
@@ -64,7 +66,8 @@ func TestHeaderEncodingRoundTrip(t *testing.T) {
 	}
 }
 
-// The second head like the first is an index by field, and what never enters the table is marked as such.
+// TestIndexCacheIsUsed verifies that repeated headers are encoded as one index
+// each, and that sensitive headers are marked as never indexed.
 func TestIndexCacheIsUsed(t *testing.T) {
 	var o output
 	o.init(nil)
@@ -96,7 +99,8 @@ func TestIndexCacheIsUsed(t *testing.T) {
 			t.Errorf("%v", f)
 		}
 	})
-	// It has not seen the table's entries, but the last field needs none of them.
+	// This decoder has not seen the table entries, but the last header does not
+	// refer to any.
 	if _, err := d.Write(o.buf.b[6:]); err != nil {
 		t.Error(err)
 	}

@@ -8,7 +8,8 @@ import (
 	"golang.org/x/net/http2"
 )
 
-// Each byte is tried at each place of a pseudo-header's value.
+// TestPseudoHeaderValidCharacters tests every byte as the first and as a later
+// character of each pseudo-header value.
 func TestPseudoHeaderValidCharacters(t *testing.T) {
 	const (
 		capitals = "ABCDEFGHIJKLMNOPQRSTUVWXYZ"
@@ -60,7 +61,8 @@ func TestFrameHeaderEncoding(t *testing.T) {
 	}
 }
 
-// The last 256 streams that this side has reset are remembered, however many end in other ways.
+// TestClosedStreamsRemembersCause verifies that the last 256 locally reset
+// streams are remembered, no matter how many streams close in other ways.
 func TestClosedStreamsRemembersCause(t *testing.T) {
 	var c closedStreams
 	for _, cause := range []closeCause{causeLocalReset, causeCompleted, causePeerReset} {
@@ -83,7 +85,8 @@ func TestClosedStreamsRemembersCause(t *testing.T) {
 	}
 }
 
-// A name of the static table is written as its index (RFC 7541, 6.2.3 and appendix A).
+// TestLiteralUsesStaticNameIndex verifies that a name from the HPACK static
+// table is encoded as its index (RFC 7541, 6.2.3 and appendix A).
 func TestLiteralUsesStaticNameIndex(t *testing.T) {
 	for name, want := range map[string]string{":path": "\x14\x01v", "cookie": "\x1f\x11\x01v", "x": "\x10\x01x\x01v"} {
 		if got := appendLiteral(nil, name, "v"); string(got) != want {

@@ -7,34 +7,43 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// Why [Conn.Open] gives no stream. The connection itself may be well; a pool then uses another.
+// Errors returned by [Conn.Open]. The connection itself may still be healthy,
+// and a pool should try another one.
 var (
-	// ErrGoAway: the peer sent GOAWAY, or this side is shutting down. This connection gives no stream any more.
+	// ErrGoAway means that the peer sent GOAWAY or the local side is shutting
+	// down. The connection will not provide any more streams.
 	ErrGoAway = errors.New("h2: connection does not accept new streams (GOAWAY)")
-	// ErrTooManyStreams: as many streams are open as the peer allows (SETTINGS_MAX_CONCURRENT_STREAMS).
+	// ErrTooManyStreams means that the peer's SETTINGS_MAX_CONCURRENT_STREAMS
+	// limit has been reached.
 	ErrTooManyStreams = errors.New("h2: peer's concurrent stream limit reached")
-	// ErrOutputBlocked: the output buffer is full because the peer does not read.
+	// ErrOutputBlocked means that the output buffer is full because the peer is
+	// not reading.
 	ErrOutputBlocked = errors.New("h2: the connection's output is blocked")
-	// ErrClosed: the connection has ended; [Conn.Err] says why.
+	// ErrClosed means that the connection has ended. [Conn.Err] returns the
+	// cause.
 	ErrClosed = errors.New("h2: the connection is closed")
-	// ErrStreamIDs: all 2^30 stream numbers have been used.
+	// ErrStreamIDs means that all 2^30 stream IDs have been used.
 	ErrStreamIDs = errors.New("h2: connection has run out of stream IDs")
 )
 
-// ErrNotHTTP2 means that what the peer said first is no frame that HTTP/2 begins with. It mostly speaks another protocol, as HTTP/1.1.
+// ErrNotHTTP2 means that the peer's first frame was not SETTINGS. The peer
+// usually speaks another protocol, such as HTTP/1.1.
 var ErrNotHTTP2 = newConnError(message.ProtocolError, "the first frame is not SETTINGS")
 
-// errEndedFirst: the connection has ended since it gave the stream, of which nothing was sent. Whoever asks for ErrGoAway, to try another
-// connection, need not ask for this.
+// errClosedBeforeSend means that the connection closed after Open returned a
+// stream, but before the stream sent anything. It wraps ErrGoAway, so a caller
+// that retries on another connection after ErrGoAway needs no separate check.
 var errClosedBeforeSend = fmt.Errorf("%w: %w", ErrGoAway, ErrClosed)
 
-// ConnError is why a connection ended before its time.
+// A ConnError describes why a connection ended prematurely.
 type ConnError struct {
-	// Code is what GOAWAY said.
+	// Code is the error code of the GOAWAY frame.
 	Code message.ResetCode
-	// Remote: the peer sent the GOAWAY; else this side did.
+	// Remote is true if the peer sent the GOAWAY, and false if the local side
+	// did.
 	Remote bool
-	// Reason is for people. With Remote it is the peer's debug data.
+	// Reason is a human-readable explanation. If Remote is true, it is the
+	// peer's GOAWAY debug data.
 	Reason string
 }
 
@@ -67,7 +76,7 @@ var codeNames = [...]string{
 	message.HTTP11Required:     "HTTP_1_1_REQUIRED",
 }
 
-// codeName is the name that RFC 9113, 7 gives the code.
+// codeName returns the name of an error code, as defined in RFC 9113, 7.
 func codeName(c message.ResetCode) string {
 	if int(c) < len(codeNames) {
 		return codeNames[c]

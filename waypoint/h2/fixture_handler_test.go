@@ -7,7 +7,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// The handlers of the fixtures.
+// This file contains the server handlers used by the fixtures.
 
 func (f *fixture) handle(s *Stream) {
 	s.recv.mu.Lock()
@@ -22,7 +22,8 @@ func (f *fixture) handle(s *Stream) {
 	fixtureHandler(s)
 }
 
-// fixtureHandler does what the path says.
+// fixtureHandler serves a fixture request. The method and path select its
+// behavior.
 func fixtureHandler(s *Stream) {
 	var h message.Head
 	_, err := s.ReadHead(&h)
@@ -49,7 +50,7 @@ func fixtureHandler(s *Stream) {
 		<-s.conn.Done()
 	case h.Path == "/never-read":
 		<-s.conn.Done()
-	case h.Path == "/early": // an answer before the request is whole
+	case h.Path == "/early": // respond before the request is complete
 		_ = s.WriteHead(response, true)
 	case h.Path == "/panic":
 		panic("as asked")

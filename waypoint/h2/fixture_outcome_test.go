@@ -15,17 +15,21 @@ import (
 	"golang.org/x/net/http2"
 )
 
-// What comes out of a fixture: the frames that our side sends, and what its user has seen.
+// This file collects the output of a fixture: the frames that the connection
+// under test sends, and the results that its caller sees.
 
 var markerPing = [8]byte{'m', 'a', 'r', 'k'}
 
-// sync returns the frames that our side sent up to now; it gives streams a moment to do what they will.
+// syncFrames gives the streams time to act, and then returns the frames that
+// the connection under test has sent since the last call.
 func (f *fixture) syncFrames() []string {
 	var lines []string
 	for round := range 2 {
 		markerPing[7] = byte(round)
 		if err := f.framer.WritePing(false, markerPing); err != nil {
-			_ = err // our side may have closed; what it sent is still read
+			// The connection may be closed. Its earlier frames are still read
+			// below.
+			_ = err
 		}
 		timeout := time.After(30 * time.Second)
 	reading:
@@ -33,7 +37,8 @@ func (f *fixture) syncFrames() []string {
 			select {
 			case line, ok := <-f.frames:
 				if !ok {
-					// Nothing can wait for the peer now.
+					// The connection is closed, so all response readers will
+					// finish.
 					for end := time.Now().Add(30 * time.Second); f.pendingResponses.Load() > 0 &&
 						time.Now().Before(end); {
 						time.Sleep(time.Millisecond)
@@ -55,9 +60,15 @@ func (f *fixture) syncFrames() []string {
 	return lines
 }
 
-// settle waits until handlers and readers have said what they have to say. A handler counts as finished just before its stream is
-// reset, and one that waits for the peer never finishes; so what tells is that nothing in this process has anything to do, for a
-// few readings in a row, and for more of them where somebody waits: time by itself passes on a busy machine without anyone's turn.
+// waitUntilQuiet waits until the handlers and response readers have produced
+// all their output.
+//
+// The handler count alone is not enough. A handler is counted as finished just
+// before its stream is reset, and one that waits for the peer never finishes. A
+// fixed delay is not enough either, because on a busy machine it can pass
+// without any goroutine running. waitUntilQuiet therefore requires several
+// consecutive samples in which the process is idle, and more of them if a
+// goroutine is waiting for the peer.
 func (f *fixture) waitUntilQuiet() {
 	end := time.Now().Add(5 * time.Second)
 	for quiet := 0; time.Now().Before(end); time.Sleep(time.Millisecond) {
@@ -74,7 +85,8 @@ func (f *fixture) waitUntilQuiet() {
 	}
 }
 
-// nothingRuns reports whether the caller is the only goroutine that does not wait.
+// isProcessIdle reports whether all goroutines other than the caller are
+// blocked.
 func isProcessIdle() bool {
 	counts := []metrics.Sample{
 		{Name: "/sched/goroutines/running:goroutines"},
@@ -88,7 +100,7 @@ func isProcessIdle() bool {
 func (f *fixture) outcome() string {
 	var out []string
 	for _, line := range sortByStream(f.syncFrames()) {
-		// DATA of one stream is joined, what repeats is counted.
+		// Count repeated PINGs, and join consecutive DATA frames of one stream.
 		if n := len(out) - 1; n >= 0 && mergeRepeatedPing(&out[n], line) {
 			continue
 		}
@@ -108,7 +120,8 @@ func (f *fixture) outcome() string {
 	return strings.Join(out, "\n") + "\n"
 }
 
-// inOrder sorts lines by stream, since streams run side by side; what belongs to no stream comes last.
+// sortByStream sorts lines by stream ID, because streams run concurrently.
+// Connection-level lines sort last.
 func sortByStream(lines []string) []string {
 	stream := func(line string) int {
 		for _, w := range strings.Fields(line)[1:] {
@@ -143,7 +156,8 @@ func sameTypeAndStream(a, b string) bool {
 	return len(x) == 4 && len(y) == 4 && x[1] == y[1] && x[2] == y[2]
 }
 
-// collect renders what our side sends.
+// collectFrames reads the frames that the connection under test sends, and
+// writes a description of each to f.frames.
 func (f *fixture) collectFrames() {
 	defer close(f.frames)
 	for {

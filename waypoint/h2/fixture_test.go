@@ -27,10 +27,15 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the expected lines of testdata/*.txt")
 
-// TestFixtures plays testdata/*.txt. Each section that begins with "#" is one connection, made by a server or client of this
-// package ("role"), with a peer that sends what the lines with ">" say. Lines with "!" are what our side does (a client's
-// requests). After each group of those, lines with "<" are the frames that our side has sent, and lines with "=" what its
-// user has seen. DATA frames are joined and END_STREAM stands in a line of its own, since the writer may cut or join them.
+// TestFixtures runs the scripts in testdata/*.txt. Each section that starts
+// with "#" uses one connection, which is a server or a client depending on the
+// "role" line.
+//
+// Lines that start with ">" are frames that the peer sends, and lines with "!"
+// are local actions such as client requests. Each group of these lines is
+// followed by the expected output: "<" for frames that the connection sent, and
+// "=" for results that its caller saw. DATA frames are joined and END_STREAM
+// has a separate line, because the writer may split or merge frames.
 func TestFixtures(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
@@ -69,7 +74,8 @@ func firstDifference(want, got string) string {
 	return "one is longer than the other"
 }
 
-// playFile returns the file with the lines that came out.
+// runFixtureFile runs the script in text and returns it with the expected
+// output replaced by the actual output.
 func runFixtureFile(t *testing.T, file, text string) string {
 	var out strings.Builder
 	role := "server"
@@ -124,11 +130,11 @@ type fixture struct {
 	framer   *http2.Framer
 	block    bytes.Buffer
 	enc      *hpack.Encoder
-	frames   chan string // what our side sends; closed at its end
+	frames   chan string // frames sent by conn; closed at its end
 	role     string
 
-	waitingHandlers  atomic.Int64 // handlers that may wait for what the peer sends next
-	pendingResponses atomic.Int64 // responses that have not come to an end
+	waitingHandlers  atomic.Int64 // handlers that may wait for the peer
+	pendingResponses atomic.Int64 // responses still being read
 
 	mu      sync.Mutex
 	results []string
@@ -197,7 +203,7 @@ func newFixture(t *testing.T, file, role, options string) *fixture {
 		}
 		_ = f.framer.WriteSettings()
 		_ = f.framer.WriteSettingsAck()
-		f.syncFrames() // and away with the greeting
+		f.syncFrames() // discard the initial frames
 	}
 	return f
 }
@@ -299,7 +305,9 @@ func (f *fixture) sendFrame(typ string, id uint32, end, more bool, pad int, rest
 		_ = f.framer.WriteWindowUpdate(id, uint32(n))
 	case "GOAWAY":
 		_ = f.framer.WriteGoAway(id, http2.ErrCode(n), nil)
-	case "RAW": // type flags length payload(hex): may lie about its length
+	case "RAW":
+		// The arguments are type, flags, length and a hex payload. The length
+		// need not match the payload.
 		typ, _ := strconv.Atoi(rest[0])
 		flags, _ := strconv.Atoi(rest[1])
 		length, _ := strconv.Atoi(rest[2])
@@ -316,7 +324,8 @@ func (f *fixture) sendFrame(typ string, id uint32, end, more bool, pad int, rest
 	}
 }
 
-// fields splits at spaces outside of quotes.
+// splitQuoted splits line at spaces outside of double quotes, and expands
+// escape sequences.
 func splitQuoted(line string) []string {
 	var out []string
 	quoted := false
@@ -332,7 +341,8 @@ func splitQuoted(line string) []string {
 	return out
 }
 
-// request is what our client does: METHOD path-or-authority, or a thing to do with the connection.
+// runClientAction runs a "!" line, which is either "shutdown" or a request
+// given as a method and a path or authority.
 func (f *fixture) runClientAction(words []string) {
 	if words[0] == "shutdown" {
 		f.conn.Shutdown(0)
@@ -390,7 +400,7 @@ func (f *fixture) readResponse(s *Stream) {
 	}
 	body, err := io.ReadAll(s)
 	if err != nil {
-		line = start + describeError(err) // how much came before is a matter of time
+		line = start + describeError(err) // the partial body depends on timing
 		return
 	}
 	line += fmt.Sprintf(" %q", body)

@@ -8,7 +8,8 @@ import (
 
 type frameType uint8
 
-// Frame types of RFC 9113, 6. Any other type is skipped (4.1).
+// Frame types defined in RFC 9113, 6. Frames of any other type are ignored (RFC
+// 9113, 4.1).
 const (
 	frameData         frameType = 0x0
 	frameHeaders      frameType = 0x1
@@ -22,7 +23,7 @@ const (
 	frameContinuation frameType = 0x9
 )
 
-// Settings of RFC 9113, 6.5.2 and RFC 8441, 3.
+// Setting identifiers defined in RFC 9113, 6.5.2 and RFC 8441, 3.
 const (
 	settingHeaderTableSize       = 0x1
 	settingEnablePush            = 0x2
@@ -50,7 +51,8 @@ const (
 	clientPreface  = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 	frameHeaderLen = 9
 
-	// Values in force until SETTINGS say otherwise (RFC 9113, 6.5.2 and 6.9.2).
+	// These defaults apply until a SETTINGS frame changes them (RFC 9113, 6.5.2
+	// and 6.9.2).
 	defaultMaxFrameSize = 1 << 14
 	defaultWindow       = 1<<16 - 1
 
@@ -68,7 +70,8 @@ type frameHeader struct {
 
 func (h frameHeader) has(flag uint8) bool { return h.flags&flag != 0 }
 
-// parseFrameHeader reads the nine bytes that begin every frame; len(b) must be at least that.
+// parseFrameHeader parses the nine-byte frame header at the start of b. It
+// panics if b is shorter.
 func parseFrameHeader(b []byte) frameHeader {
 	_ = b[8]
 	return frameHeader{
@@ -84,7 +87,7 @@ func appendFrameHeader(b []byte, length int, typ frameType, flags uint8, streamI
 		byte(streamID>>24), byte(streamID>>16), byte(streamID>>8), byte(streamID))
 }
 
-// putFrameLength corrects the length of the frame that begins at b[0].
+// putFrameLength overwrites the length field of the frame that starts at b[0].
 func putFrameLength(b []byte, length int) {
 	b[0], b[1], b[2] = byte(length>>16), byte(length>>8), byte(length)
 }

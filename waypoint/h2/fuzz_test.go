@@ -14,8 +14,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// canned is a transport that delivers given bytes in pieces of a given size, then ends. With bulk, every third attempt to read
-// without waiting finds nothing.
+// A cannedTransport returns fixed input in reads of at most readSize bytes,
+// followed by io.EOF. If bulk is set, every third call to ReadReady returns
+// ErrNotReady.
 type cannedTransport struct {
 	*bytes.Reader
 	readSize     int
@@ -47,8 +48,9 @@ func (c *cannedTransport) Write(p []byte) (int, error) { return len(p), nil }
 
 func (c *cannedTransport) Close() error { return nil }
 
-// FuzzServer gives a server arbitrary bytes after a good beginning. It must end, leave nothing behind, and do the same
-// whatever pieces the bytes come in.
+// FuzzServer feeds a server arbitrary bytes after a valid preface. The server
+// must terminate, leak nothing, and behave the same however the input is split
+// into reads.
 func FuzzServer(f *testing.F) {
 	var seed bytes.Buffer
 	fr := http2.NewFramer(&seed, nil)
@@ -100,7 +102,8 @@ func FuzzServer(f *testing.F) {
 				t.Fatalf("%d streams are left", n)
 			}
 			stats[i] = c.Stats()
-			// A handler no longer counts when what it left unread is given back: see Conn.serve.
+			// A handler is counted as finished before its unread data is
+			// released (see Conn.runHandler), so poll.
 			for end := time.Now().Add(5 * time.Second); ; time.Sleep(time.Millisecond) {
 				c.mu.Lock()
 				n := c.runningHandlers
@@ -122,7 +125,7 @@ func FuzzServer(f *testing.F) {
 	})
 }
 
-// FuzzClient gives a client arbitrary bytes as answers to three requests.
+// FuzzClient feeds a client arbitrary bytes as the responses to three requests.
 func FuzzClient(f *testing.F) {
 	var seed bytes.Buffer
 	fr := http2.NewFramer(&seed, nil)
@@ -177,7 +180,8 @@ func FuzzClient(f *testing.F) {
 	})
 }
 
-// FuzzFrameHeader: what is written is what is read.
+// FuzzFrameHeader verifies that parsing and re-encoding a frame header yields
+// the same bytes.
 func FuzzFrameHeader(f *testing.F) {
 	f.Add([]byte{0, 0, 5, 0, 1, 0, 0, 0, 1})
 	f.Fuzz(func(t *testing.T, b []byte) {

@@ -29,7 +29,8 @@ func clientTLS() *tls.Config {
 	}
 }
 
-// listen runs serve for each TLS connection that is accepted on loopback, and returns the address.
+// listenTLS listens on a loopback port, calls serve for each accepted TLS
+// connection, and returns the address.
 func listenTLS(t testing.TB, serve func(net.Conn)) string {
 	t.Helper()
 	l, err := tls.Listen("tcp", "127.0.0.1:0", serverTLS())
@@ -49,7 +50,8 @@ func listenTLS(t testing.TB, serve func(net.Conn)) string {
 	return l.Addr().String()
 }
 
-// serveOurs runs our server and returns its address.
+// startServer starts a server from this package with default options and
+// returns its address.
 func startServer(t testing.TB, handler func(*Stream)) string {
 	return startServerWithOptions(t, Options{}, handler)
 }
@@ -62,7 +64,8 @@ func startServerWithOptions(t testing.TB, o Options, handler func(*Stream)) stri
 	})
 }
 
-// dialOurs runs our client against a server.
+// dialClient connects a client from this package to addr and starts serving the
+// connection.
 func dialClient(t testing.TB, addr string, o Options) *Conn {
 	t.Helper()
 	nc, err := tls.Dial("tcp", addr, clientTLS())
@@ -103,7 +106,7 @@ func getRequest(path string) *message.Head {
 
 func okResponse() *message.Head { return &message.Head{Status: 200} }
 
-// echo answers 200 and sends back what comes, trailers included.
+// echoHandler responds with 200 and echoes the request body and trailers.
 func echoHandler(s *Stream) {
 	var h message.Head
 	if _, err := s.ReadHead(&h); err != nil {

@@ -14,8 +14,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// While many requests are under way, a download that nobody reads holds 4 KiB instead of 64, on connections that were there before as
-// well; when they are few again, it is as it was.
+// TestInitialWindowShrinksUnderLoad verifies that an unread download buffers
+// only minInitialWindow bytes while many requests are in flight, even on an
+// existing connection. The normal window returns when the load drops.
 func TestInitialWindowShrinksUnderLoad(t *testing.T) {
 	b := NewBudget(16 << 20)
 	if upTo, usual := b.ScaleWindows(64); upTo != 64 || !usual ||
@@ -59,7 +60,9 @@ func TestInitialWindowShrinksUnderLoad(t *testing.T) {
 	}
 }
 
-// Windows that change all the time lose no byte and stop nobody, whichever side sends, with golang.org/x/net on the other one.
+// TestInitialWindowChangesDuringTransfer verifies that frequent changes of the
+// initial window neither lose data nor stall a stream. It tests uploads and
+// downloads against golang.org/x/net.
 func TestInitialWindowChangesDuringTransfer(t *testing.T) {
 	b := NewBudget(16 << 20)
 	done := make(chan struct{})
@@ -127,7 +130,9 @@ type readerFunc func([]byte) (int, error)
 
 func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 
-// Clients that have thousands of tunnels open may send less into each at first: they could fill all of them at once.
+// TestInitialWindowShrinksWithManyTunnels verifies that the initial window
+// shrinks when clients have many tunnels open, because they could fill all of
+// them at the same time.
 func TestInitialWindowShrinksWithManyTunnels(t *testing.T) {
 	b := NewBudget(1 << 20)
 	done := make(chan struct{})
@@ -160,8 +165,10 @@ func TestInitialWindowShrinksWithManyTunnels(t *testing.T) {
 	})
 }
 
-// Nothing that SETTINGS allow is sent before their acknowledgement: a peer may take it for an overflow. The frame is long, so that a writer
-// who is woken by its first setting has time.
+// TestSettingsAckPrecedesData verifies that data allowed by new SETTINGS is not
+// sent before the acknowledgment, because the peer could treat it as a window
+// overflow. The SETTINGS frame is long, so that a writer woken by its first
+// setting has time to run.
 func TestSettingsAckPrecedesData(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sc := newScene(t, splitQuoted("client controls=10000000"))

@@ -22,7 +22,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// The peers in this file are golang.org/x/net/http2 and ourselves, over TLS on loopback.
+// The tests in this file run this package against golang.org/x/net/http2 and
+// against itself, over TLS on loopback.
 
 func newGoClient(t testing.TB) *http.Client {
 	tr := &http2.Transport{TLSClientConfig: clientTLS()}
@@ -30,7 +31,7 @@ func newGoClient(t testing.TB) *http.Client {
 	return &http.Client{Transport: tr, Timeout: 60 * time.Second}
 }
 
-// serveGo runs x/net's server and returns its address.
+// startGoServer starts a golang.org/x/net/http2 server and returns its address.
 func startGoServer(t testing.TB, h http.HandlerFunc) string {
 	addr := listenTLS(t, func(nc net.Conn) {
 		if err := nc.(*tls.Conn).Handshake(); err != nil {
@@ -42,7 +43,7 @@ func startGoServer(t testing.TB, h http.HandlerFunc) string {
 	return addr
 }
 
-// pattern is a reader of n bytes that are different everywhere.
+// A patternReader returns n bytes whose values depend on their offset.
 type patternReader struct{ n, offset int }
 
 func (p *patternReader) Read(b []byte) (int, error) {
@@ -67,7 +68,8 @@ func readChecksum(t testing.TB, r io.Reader) (int64, uint32) {
 	return n, h.Sum32()
 }
 
-// bulk is a body that takes many windows: 100 MB, with -short 16.
+// largeBodySize returns a body size that spans many windows: 100 MiB, or 16 MiB
+// with -short.
 func largeBodySize() int {
 	if testing.Short() {
 		return 16 << 20
@@ -265,7 +267,7 @@ func TestStalledStreamDoesNotBlockOthers(t *testing.T) {
 	})
 	c := dialClient(t, addr, Options{})
 	stalled := openStream(t, c, getRequest("/stalled"), true)
-	readHead(t, stalled) // and nothing more
+	readHead(t, stalled) // the body is never read
 	var others []*Stream
 	for range 99 {
 		others = append(others, openStream(t, c, getRequest("/"), true))
@@ -275,7 +277,9 @@ func TestStalledStreamDoesNotBlockOthers(t *testing.T) {
 	}
 	_, want := readChecksum(t, &patternReader{n: 1 << 20})
 	var all sync.WaitGroup
-	for _, s := range others { // which none could end before it was read: each has more than a window
+	// Each body exceeds one window, so none of these streams can have ended
+	// before it is read.
+	for _, s := range others {
 		all.Go(func() {
 			var h message.Head
 			if _, err := s.ReadHead(&h); err != nil {

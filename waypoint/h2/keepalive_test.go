@@ -11,7 +11,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// inTime runs a connection between two of ours where time passes as soon as nobody has anything to do.
+// withFakeClockPair calls f with a connected server and client inside a
+// synctest bubble, where time advances whenever all goroutines are blocked.
 func withFakeClockPair(t *testing.T, server, client Options, handler func(*Stream), f func(server, client *Conn)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -26,7 +27,6 @@ func withFakeClockPair(t *testing.T, server, client Options, handler func(*Strea
 	})
 }
 
-// A peer that answers PINGs keeps its connection, for as long as it likes.
 func TestAckedKeepalivesKeepConnectionOpen(t *testing.T) {
 	o := Options{KeepaliveInterval: 10 * time.Second, KeepaliveTimeout: 20 * time.Second}
 	withFakeClockPair(t, o, o, echoHandler, func(server, client *Conn) {
@@ -40,7 +40,8 @@ func TestAckedKeepalivesKeepConnectionOpen(t *testing.T) {
 	})
 }
 
-// A connection is idle from the end of its last stream on.
+// TestIdleConnectionCloses verifies that the idle timeout starts when the last
+// stream ends.
 func TestIdleConnectionCloses(t *testing.T) {
 	withFakeClockPair(t, Options{}, Options{IdleTimeout: time.Minute}, echoHandler, func(server, client *Conn) {
 		s := openStream(t, client, connectHead(), false)
@@ -64,7 +65,8 @@ func TestIdleConnectionCloses(t *testing.T) {
 	})
 }
 
-// A client that has ended its request waits for the answer as long as it likes.
+// TestHalfCloseIsNotACancel verifies that a client that has finished sending
+// its request can wait indefinitely for the response.
 func TestHalfCloseIsNotACancel(t *testing.T) {
 	withFakeClockPair(t, Options{}, Options{}, func(s *Stream) {
 		s.OnReset(func(e *message.ResetError) { t.Error("reset: ", e) })
@@ -83,7 +85,9 @@ func TestHalfCloseIsNotACancel(t *testing.T) {
 	})
 }
 
-// A connection that is old enough takes no new streams, on either side; the stream that is open goes on for as long as it likes.
+// TestMaxAge verifies that a connection accepts no new streams after MaxAge,
+// whether it is set on the server or the client, while an open stream continues
+// indefinitely.
 func TestMaxAge(t *testing.T) {
 	for name, o := range map[string]struct{ server, client Options }{
 		"server": {server: Options{MaxAge: time.Minute}},

@@ -16,9 +16,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A server answers requests that have been given up meanwhile, however many: that is no reason to end the connection, which others use.
+// TestResponsesToResetStreamsAreIgnored verifies that any number of responses
+// to requests that the client has already reset do not close the connection,
+// which other requests share.
 func TestResponsesToResetStreamsAreIgnored(t *testing.T) {
-	const canceled = 2 * idRingSize // in less than a round trip
+	const canceled = 2 * idRingSize // all within one round trip
 	serverDone := make(chan error, 1)
 	addr := listenTLS(t, func(nc net.Conn) {
 		serverDone <- func() error {
@@ -75,7 +77,8 @@ func TestResponsesToResetStreamsAreIgnored(t *testing.T) {
 	}
 }
 
-// A request that is given up while its head waits to be written leaves nothing behind on the connection.
+// TestResetBeforeHeadersAreWritten verifies that a stream that is reset while
+// its headers wait to be written leaves no state on the connection.
 func TestResetBeforeHeadersAreWritten(t *testing.T) {
 	_, client := newConnPair(t, Options{}, Options{}, echoHandler)
 	for range 20 {
@@ -86,7 +89,7 @@ func TestResetBeforeHeadersAreWritten(t *testing.T) {
 		client.out.mu.Lock()
 		wrote, reset := make(chan error, 1), make(chan struct{})
 		go func() { wrote <- s.WriteHead(getRequest("/"), false) }()
-		time.Sleep(time.Millisecond) // it waits for the lock
+		time.Sleep(time.Millisecond) // let WriteHead block on the lock
 		go func() { s.resetNow(message.Cancel); close(reset) }()
 		testutil.WaitFor(t, "the stream does not count any more", func() bool { return client.ActiveStreams() == 0 })
 		client.out.mu.Unlock()
@@ -102,7 +105,9 @@ func TestResetBeforeHeadersAreWritten(t *testing.T) {
 	}
 }
 
-// A server has time to look at a request before it hears that the request has been given up; who gave it up need not wait.
+// TestResetBeforeResponseIsDelayed verifies that the server has time to see a
+// request before its RST_STREAM arrives, and that the caller of Reset does not
+// wait for this delay.
 func TestResetBeforeResponseIsDelayed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		seen := make(chan time.Duration, 1)
@@ -146,7 +151,9 @@ func TestResetBeforeResponseIsDelayed(t *testing.T) {
 	})
 }
 
-// The whole answer may come in the moment in which its request is given up as unseen. Its bytes leave the budget all the same.
+// TestResponseRacingResetReleasesBudget verifies that the budget is released if
+// the whole response arrives just after Reset has decided to delay the
+// RST_STREAM.
 func TestResponseRacingResetReleasesBudget(t *testing.T) {
 	budget := NewBudget(1 << 20)
 	client := dialClient(t, startServer(t, echoHandler), Options{Budget: budget})
@@ -166,8 +173,10 @@ func TestResponseRacingResetReleasesBudget(t *testing.T) {
 	}
 }
 
-// A client that does not know the limit yet opens a stream for each upload of a burst, and then sends their bodies, most of them for streams that
-// have been refused: some are served, and the connection goes on.
+// TestUploadBurstBeforeSettingsAck simulates a client that opens a stream for
+// each upload of a burst before it learns the stream limit, and then sends the
+// bodies, mostly on rejected streams. Some uploads must be served, and the
+// connection must stay open.
 func TestUploadBurstBeforeSettingsAck(t *testing.T) {
 	const burst = 1000
 	addr := startServer(t, echoHandler)

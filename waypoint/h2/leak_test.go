@@ -12,7 +12,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// Whatever two sides do to a stream, and whenever they give it up, nothing of it is left: no stream, no handler, no byte in the budget.
+// TestRandomOperationsLeakNothing verifies that no stream, handler or budget is
+// leaked, whatever operations the two sides perform and whenever they reset a
+// stream.
 func TestRandomOperationsLeakNothing(t *testing.T) {
 	sb, cb := NewBudget(64<<20), NewBudget(64<<20)
 	lenient := Limits{ResetBurst: 1 << 30, ControlBurst: 1 << 30}
@@ -72,15 +74,17 @@ func TestRandomOperationsLeakNothing(t *testing.T) {
 	}
 }
 
-// whole is a stream as a tunnel.
+// streamAsConn adapts a non-tunnel Stream to [message.Conn].
 type streamAsConn struct{ *Stream }
 
 func (w streamAsConn) CloseWrite() error { return w.Stream.CloseWrite(nil) }
 func (w streamAsConn) Close() error      { w.Reset(message.Cancel); return nil }
 
-// anything does some of what may be done to a stream.
+// doRandomOperations performs a random sequence of reads, writes, closes and
+// resets on c.
 func doRandomOperations(c message.Conn) {
-	defer time.AfterFunc(2*time.Millisecond, func() { c.Reset(message.Cancel) }).Stop() // both sides may wait for each other
+	// Both sides may be blocked.
+	defer time.AfterFunc(2*time.Millisecond, func() { c.Reset(message.Cancel) }).Stop()
 	if s, ok := c.(streamAsConn); ok && s.conn.isClient {
 		var h message.Head
 		if rand.IntN(3) > 0 {

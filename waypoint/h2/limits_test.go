@@ -2,7 +2,8 @@ package h2
 
 import "testing"
 
-// A peer that has been sent much may answer with more control frames at once than the burst of an idle one.
+// TestSentDataAllowsMoreControlFrames verifies that a peer that has been sent a
+// lot of data may exceed the normal control frame burst, up to maxEarnedTokens.
 func TestSentDataAllowsMoreControlFrames(t *testing.T) {
 	c := &Conn{controlBucket: newTokenBucket(10, 0)}
 	c.out.dataFrames.Add(1000)

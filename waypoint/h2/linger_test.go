@@ -13,13 +13,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A peer that breaks the protocol and has more under way is told why and then sees the end, instead of a reset that takes the
-// GOAWAY away from it: on a socket and in a tunnel.
+// TestGoAwayIsFollowedByEOF verifies that a peer that violates the protocol
+// with more data in flight reads the GOAWAY and then EOF. A transport reset
+// would make it lose the GOAWAY. The test covers both a socket and a tunnel.
 func TestGoAwayIsFollowedByEOF(t *testing.T) {
 	serve := func(rw io.ReadWriteCloser) { _ = NewServer(rw, Options{}, echoHandler).Serve() }
 	broken := appendSettings([]byte(http2.ClientPreface))
 	broken = append(broken, 0, 0, 8, byte(frameData), 0, 0, 0, 0, 0) // DATA on stream 0
-	broken = append(broken, make([]byte, 48<<10)...)                 // more than one read takes
+	broken = append(broken, make([]byte, 48<<10)...)                 // more than one read consumes
 
 	t.Run("socket", func(t *testing.T) {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -29,7 +30,7 @@ func TestGoAwayIsFollowedByEOF(t *testing.T) {
 		defer func() { _ = l.Close() }()
 		go func() {
 			if c, err := l.Accept(); err == nil {
-				time.Sleep(20 * time.Millisecond) // so that all of it lies there
+				time.Sleep(20 * time.Millisecond) // let all the data arrive first
 				serve(c)
 			}
 		}()

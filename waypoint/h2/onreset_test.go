@@ -9,8 +9,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// OnReset(nil) returns only when the function that it takes back does not run any more: what that function uses may be given to
-// another request then.
+// TestOnResetNilWaitsForACallInProgress verifies that OnReset(nil) waits for a
+// running callback to return, because the caller may then reuse the callback's
+// state for another request.
 func TestOnResetNilWaitsForACallInProgress(t *testing.T) {
 	ready, running, release, returned := make(chan struct{}), make(chan struct{}), make(chan struct{}),
 		make(chan struct{})
@@ -42,7 +43,9 @@ func TestOnResetNilWaitsForACallInProgress(t *testing.T) {
 	}
 }
 
-// What came in a tunnel before it was reset can be read, and then the error; of another answer nothing can.
+// TestOnlyTunnelDataSurvivesReset verifies that data received on a tunnel
+// before a reset can be read ahead of the error, whereas an ordinary response
+// is discarded.
 func TestOnlyTunnelDataSurvivesReset(t *testing.T) {
 	_, client := newConnPair(t, Options{}, Options{}, func(s *Stream) {
 		readHead(t, s)

@@ -8,75 +8,99 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// Options of a connection. The zero value is usable: each field that is zero takes its default.
+// Options configures a connection. The zero value is valid; each zero field
+// uses its default.
 type Options struct {
-	// MaxConcurrentStreams is what a server advertises and enforces. Default 100: istiod's waypoint listener says so, and
-	// ztunnel opens up to 100 whatever it is told.
+	// MaxConcurrentStreams is the stream limit that a server advertises and
+	// enforces. The default is 100, which is the value on istiod's waypoint
+	// listener. ztunnel opens up to 100 streams regardless of the advertised
+	// limit.
 	MaxConcurrentStreams uint32
 
-	// PeerMaxStreams is what a client assumes of the server until its SETTINGS have come. Default 100 (RFC 9113, 6.5.2
-	// recommends servers to allow no fewer).
+	// PeerMaxStreams is the stream limit that a client assumes until the
+	// server's SETTINGS arrive. The default is 100, the minimum that RFC 9113,
+	// 6.5.2 recommends for servers.
 	PeerMaxStreams uint32
 
-	// InitialWindow is the receive window of a new stream in bytes. Default 64 KiB: enough for most messages in one go,
-	// little enough for thousands of streams. The window of a stream that uses it up grows; see MaxWindow.
+	// InitialWindow is the receive window of a new stream, in bytes. The
+	// default is 64 KiB, which fits most messages and is small enough for
+	// thousands of streams. A stream that uses up its window gets a larger one;
+	// see MaxWindow.
 	InitialWindow uint32
 
-	// MaxWindow is how far a stream's receive window may grow, in bytes. Default 4 MiB: 10 Gb/s at 3 ms.
+	// MaxWindow is the size, in bytes, to which a stream's receive window may
+	// grow. The default is 4 MiB, which allows 10 Gb/s at a 3 ms round trip.
 	MaxWindow uint32
 
-	// ConnWindow is the connection's receive window in bytes. Default 16 MiB, as ztunnel. It does not bound memory (it is
-	// given back as bytes arrive), only bytes in flight.
+	// ConnWindow is the connection's receive window, in bytes. The default is
+	// 16 MiB, as in ztunnel. It limits bytes in flight but not memory, because
+	// connection credit is returned as bytes arrive.
 	ConnWindow uint32
 
-	// MaxFrameSize is what we accept, in bytes; 16384 to 16777215. Default 16384: a TLS record.
+	// MaxFrameSize is the size of the largest accepted frame, from 16384 to
+	// 16777215 bytes. The default is 16384, the size of a TLS record.
 	MaxFrameSize uint32
 
-	// MaxHeaderListSize is the largest head or trailers that we accept, in bytes as RFC 9113, 6.5.2 counts them. Default
-	// 60 KiB, as Envoy.
+	// MaxHeaderListSize is the maximum size of received headers or trailers, in
+	// bytes as defined by RFC 9113, 6.5.2. The default is 60 KiB, as in Envoy.
 	MaxHeaderListSize uint32
 
-	// EnableConnectProtocol lets clients of a server use extended CONNECT (RFC 8441). Default off: such a request is
-	// malformed.
+	// EnableConnectProtocol makes a server accept extended CONNECT (RFC 8441).
+	// By default, such a request is malformed.
 	EnableConnectProtocol bool
 
-	// KeepaliveInterval is the time between PINGs; 0: none are sent (xDS connection_keepalive.interval; istiod: 10 s).
+	// KeepaliveInterval is the time between keepalive PINGs. Zero disables
+	// them. It corresponds to connection_keepalive.interval in xDS, which
+	// istiod sets to 10 s.
 	KeepaliveInterval time.Duration
 
-	// KeepaliveTimeout is how long an answer to such a PING may take before the connection is closed. Default 20 s (istiod).
+	// KeepaliveTimeout is how long to wait for the acknowledgment of a
+	// keepalive PING before closing the connection. The default is 20 s, as
+	// configured by istiod.
 	KeepaliveTimeout time.Duration
 
-	// IdleTimeout closes a connection that had no stream for so long; 0: never.
+	// IdleTimeout is how long the connection may have no streams before it is
+	// closed. Zero means no limit.
 	IdleTimeout time.Duration
 
-	// MaxAge ends a connection in order when it has lived so long; 0: never. Streams that are open then finish.
+	// MaxAge is the age at which the connection is shut down gracefully. Open
+	// streams are allowed to finish. Zero means no limit.
 	MaxAge time.Duration
 
-	// MaxStreams ends a server's connection in order when the client has opened so many streams; 0: no limit. Some more may come:
-	// those that are on their way when the client learns of it are served.
+	// MaxStreams is the total number of streams after which a server shuts the
+	// connection down gracefully. Streams that the client opens before it sees
+	// the GOAWAY are still served. Zero means no limit.
 	MaxStreams uint32
 
-	// PrefaceTimeout is how long the peer may take for its first SETTINGS. Default 10 s, as TCP and TLS set-up in ztunnel.
+	// PrefaceTimeout is how long to wait for the peer's first SETTINGS frame.
+	// The default is 10 s, the same as for TCP and TLS setup in ztunnel.
 	PrefaceTimeout time.Duration
 
-	// Limits against abuse.
+	// Limits protects the connection against abusive peers.
 	Limits Limits
 
-	// Budget for receive windows, shared by the connections of a process; nil: each stream may grow to MaxWindow.
+	// Budget limits the receive windows of all connections that share it. If it
+	// is nil, every stream may grow to MaxWindow.
 	Budget *Budget
 
-	// Overloaded tells whether a server refuses another stream while Budget is exhausted; nil: it does. It runs on the connection's
-	// reader, and must not wait.
+	// Overloaded is called when a client opens a stream while Budget is
+	// exhausted, and reports whether to reject the stream. If it is nil, the
+	// stream is rejected. It runs on the connection's reader goroutine and must
+	// not block.
 	Overloaded func() (refuse bool)
 
-	// Workers run a server's handlers; nil: each stream gets a goroutine of its own.
+	// Workers is the goroutine pool that runs a server's handlers. If it is
+	// nil, each stream gets a new goroutine.
 	Workers *WorkerPool
 
-	// OnGoAway is called once, from any goroutine, when the connection takes no new streams any more: the peer said so, this
-	// side shuts down, or it ended. It must not block.
+	// OnGoAway, if non-nil, is called once when the connection stops accepting
+	// new streams because the peer sent GOAWAY, the local side is shutting
+	// down, or the connection ended. It may be called from any goroutine and
+	// must not block.
 	OnGoAway func(*Conn)
 
-	// Logger takes what went wrong with a stream (debug) and panics of handlers (error). Default: slog.Default().
+	// Logger receives stream errors at debug level and handler panics at error
+	// level. The default is slog.Default().
 	Logger *slog.Logger
 }
 
@@ -99,38 +123,54 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// Limits bound what a peer can make this side do without doing anything useful itself. Whoever exceeds one gets
-// GOAWAY(ENHANCE_YOUR_CALM). Zero fields take their defaults.
+// Limits caps the work that a peer can cause without doing anything useful. A
+// peer that exceeds a limit receives a GOAWAY with ENHANCE_YOUR_CALM. Zero
+// fields use their defaults.
 type Limits struct {
-	// MaxHeaderFields is the number of fields in one head or in trailers; more is answered like a list that is too large.
-	// Default 100, as Envoy. Cookie crumbs count one by one.
+	// MaxHeaderFields is the maximum number of headers or trailers in one
+	// block. Exceeding it is treated like exceeding MaxHeaderListSize. Each
+	// cookie crumb counts separately. The default is 100, as in Envoy.
 	MaxHeaderFields int
 
-	// MaxContinuations is the number of CONTINUATION frames in one header block. Default 16: with full frames that is four
-	// times the header list limit. Without a limit a peer keeps the reader decoding for nothing (CVE-2024-27316).
+	// MaxContinuations is the maximum number of CONTINUATION frames in one
+	// header block. Without a limit, a peer could keep the reader decoding
+	// indefinitely (CVE-2024-27316). The default is 16, which with full frames
+	// is four times the header list limit.
 	MaxContinuations int
 
-	// ResetBurst and ResetsPerSecond bound streams that are given up: RST_STREAM by the peer (CVE-2023-44487, "rapid reset")
-	// and streams that this side resets for the peer's fault (CVE-2025-8671, "MadeYouReset"). A reset by the peer does not
-	// count once response data has been sent. Each stream that completes allows one more.
-	// Defaults 500, Envoy's threshold for premature resets, and 50.
+	// ResetBurst and ResetsPerSecond limit the rate of stream resets. They
+	// count RST_STREAM frames from the peer (CVE-2023-44487, "rapid reset") and
+	// streams reset locally because of a peer error (CVE-2025-8671,
+	// "MadeYouReset"). A reset by the peer does not count once response data
+	// has been sent. Each completed stream allows one more reset.
+	//
+	// The defaults are 500, which is Envoy's threshold for premature resets,
+	// and 50.
 	ResetBurst      int
 	ResetsPerSecond int
 
-	// ControlBurst and ControlsPerSecond bound frames that move no data: PING (CVE-2019-9512), PRIORITY (-9513), SETTINGS
-	// (-9515; each setting counts ten, since it may touch every stream), DATA and HEADERS without content (-9518), WINDOW_UPDATE and
-	// frames of unknown type. Each frame that moves data, in either direction, allows twenty more: peers that
-	// measure bandwidth PING once per round trip. Defaults 1,000 and 100; Envoy holds at most 1,000 control frames, and
-	// allows ten WINDOW_UPDATEs for each of its DATA frames, which are half as long.
+	// ControlBurst and ControlsPerSecond limit the rate of frames that carry no
+	// data: PING (CVE-2019-9512), PRIORITY (CVE-2019-9513), SETTINGS
+	// (CVE-2019-9515), empty DATA and HEADERS (CVE-2019-9518), WINDOW_UPDATE,
+	// and frames of unknown type. Each setting counts as ten frames, because it
+	// may affect every stream. Each frame that carries data, in either
+	// direction, allows twenty more control frames, because peers that measure
+	// bandwidth send a PING once per round trip.
+	//
+	// The defaults are 1,000 and 100. Envoy queues at most 1,000 control frames
+	// and allows ten WINDOW_UPDATEs for each of its DATA frames, which are half
+	// as long.
 	ControlBurst      int
 	ControlsPerSecond int
 
-	// MaxQueuedControls is the number of control frames that may wait in the output while the peer does not read. Default
-	// 1,000, as Envoy.
+	// MaxQueuedControls is the maximum number of control frames that may wait
+	// in the output while the peer is not reading. The default is 1,000, as in
+	// Envoy.
 	MaxQueuedControls int
 
-	// MaxInformational is the number of informational responses to one request. Default 16; more than a few are never of
-	// use, and each waits in memory until it is read.
+	// MaxInformational is the maximum number of 1xx responses to one request.
+	// Each one stays in memory until it is read, and more than a few are never
+	// useful. The default is 16.
 	MaxInformational int
 }
 
@@ -146,12 +186,15 @@ func (l Limits) withDefaults() Limits {
 	return l
 }
 
-// bucket is a token bucket that looks at the clock only when it is empty. It belongs to the reader.
+// A tokenBucket is a rate limiter that reads the clock only when it runs out of
+// tokens. Only the reader goroutine uses it.
 type tokenBucket struct {
 	tokens, burst, perSecond int
 	lastRefill               time.Time
-	// earned is taken before tokens. It is not bounded by burst: a client that takes a long download in small reads may answer
-	// a window full of DATA with thousands of WINDOW_UPDATEs before it gets any more.
+	// earnedTokens holds the tokens earned by sending data, which are spent
+	// first. They are not capped by burst, because a client that reads a large
+	// download in small reads may respond to one window of DATA with thousands
+	// of WINDOW_UPDATEs before it receives more.
 	earnedTokens int
 }
 
@@ -179,19 +222,26 @@ func (b *tokenBucket) take(n int) bool {
 
 func (b *tokenBucket) refill(n int) { b.tokens = min(b.tokens+n, b.burst) }
 
-// controlsPerData is how many control frames one frame with data allows. The longest DATA frame that is sent (32 KiB), read 4 KiB at
-// a time, is answered with 16: a WINDOW_UPDATE for the stream and one for the connection each time. golang.org/x/net does so.
+// controlFramesPerData is the number of control frames that the peer may send
+// for each frame that carries data. A golang.org/x/net client that reads the
+// largest DATA frame (32 KiB) 4 KiB at a time sends 16: one WINDOW_UPDATE for
+// the stream and one for the connection per read.
 const controlFramesPerData = 20
 
-// dribble is how long a DATA frame must be that the peer's window cuts short, to allow control frames. Who takes a long answer byte by byte
-// makes this side work without end otherwise, since each WINDOW_UPDATE of 1 brings a frame that allows more of them (CVE-2019-9511).
+// minEarningFrameSize is the minimum size, in bytes, at which a DATA frame
+// truncated by the peer's window earns the peer more control frames. Without
+// it, a peer could cause unlimited work by consuming a large response byte by
+// byte, because each WINDOW_UPDATE of 1 would trigger a frame that allows more
+// updates (CVE-2019-9511).
 const minEarningFrameSize = 1 << 10
 
-// maxEarned bounds what DATA that was sent allows: enough for a WINDOW_UPDATE of 4 KiB for the stream and one for the connection
-// over windows of 2 GiB, the largest there are.
+// maxEarnedTokens caps the control frames that a peer can earn from the DATA
+// sent to it. It is enough for a stream and a connection WINDOW_UPDATE for
+// every 4 KiB of the largest possible window, 2 GiB.
 const maxEarnedTokens = 1 << 20
 
-// spendControl accounts for a frame that moves no data.
+// chargeControlFrames counts n control frames against the rate limit. If the
+// limit is exceeded, it returns a connection error that mentions frameName.
 func (c *Conn) chargeControlFrames(n int, frameName string) error {
 	if sent := c.out.dataFrames.Swap(0); sent > 0 {
 		c.controlBucket.earnedTokens = int(min(int64(c.controlBucket.earnedTokens)+sent*controlFramesPerData,
@@ -203,7 +253,8 @@ func (c *Conn) chargeControlFrames(n int, frameName string) error {
 	return nil
 }
 
-// spendReset accounts for a stream that was given up by the peer or through its fault.
+// chargeReset counts a stream reset that the peer sent or caused. It returns a
+// connection error if the reset rate limit is exceeded.
 func (c *Conn) chargeReset() error {
 	if done := c.completedStreams.Swap(0); done > 0 {
 		c.resetBucket.refill(int(min(done, 1<<20)))

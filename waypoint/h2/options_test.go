@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// The defaults are those that Options and docs/reference/limits.md name.
+// TestOptionDefaults verifies the defaults that are documented on Options and
+// in docs/reference/limits.md.
 func TestOptionDefaults(t *testing.T) {
 	want := Options{
 		MaxConcurrentStreams: 100, PeerMaxStreams: 100, InitialWindow: 64 * kib, MaxWindow: 4 * mib,
@@ -25,7 +26,6 @@ func TestOptionDefaults(t *testing.T) {
 	}
 }
 
-// Sizes that HTTP/2 does not have become the nearest that it has.
 func TestOutOfRangeSizesAreClamped(t *testing.T) {
 	for given, want := range map[uint32][4]uint32{
 		1: {1, 1, defaultWindow, 16 * kib}, 1 << 31: {maxWindow, maxWindow, maxWindow, maxFrameSize},

@@ -9,60 +9,70 @@ import (
 	"sync/atomic"
 )
 
-// outputBound is how many bytes may wait before streams have to. As many again may be in the transport's Write at that time,
-// which makes 256 KiB for a connection.
+// maxPendingOutput is the number of bytes that may wait in the output before
+// streams block. The same amount may be in the transport's Write call at that
+// time, so a connection buffers about 256 KiB.
 const maxPendingOutput = 128 << 10
 
-// output is the sending half of a connection: frames that wait for the writer, and all that decides who may add some.
+// An output is the sending half of a connection. It holds the frames that wait
+// for the writer goroutine, and the flow-control state that decides which
+// streams may add more.
 type output struct {
-	mu            sync.Mutex
-	buf           *outputBuffer // nil when empty: an idle connection holds none
-	bufGeneration uint64        // counts buffers, so that a stream knows whether its last frame is still in this one
+	mu  sync.Mutex
+	buf *outputBuffer // nil when empty, to save memory
+	// bufGeneration is incremented each time the writer takes buf, so that a
+	// stream can check whether its last frame is still in buf.
+	bufGeneration uint64
 
-	bulk        BulkTransport // takes blocks; nil: the transport takes none
-	blocks      []queuedBlock // in the order of their places in buf
-	spareBlocks []queuedBlock // the memory of blocks that have gone out
-	blockBytes  int           // bytes in blocks
-	writeSlices [][]byte      // of the writer
+	bulk        BulkTransport // nil if the transport cannot write blocks
+	blocks      []queuedBlock // sorted by offset in buf
+	spareBlocks []queuedBlock // reusable backing array for blocks
+	blockBytes  int           // total size of blocks
+	writeSlices [][]byte      // scratch space of the writer
 
-	recentBatchSize int         // bytes of the last batches
+	recentBatchSize int         // in bytes; sizes the next buffer
 	queuedControls  int         // control frames in buf
-	window          int64       // the connection's sending window
-	share           windowShare // how streams divide it
+	window          int64       // the connection's send window
+	share           windowShare // how streams share the window
 	initialWindow   initialWindowSetting
-	dataWaiters     int // streams that wait in space
+	dataWaiters     int // streams waiting on dataCond
 
-	peerWindow          int64 // SETTINGS_INITIAL_WINDOW_SIZE of the peer
+	peerWindow          int64 // peer's SETTINGS_INITIAL_WINDOW_SIZE
 	peerMaxFrame        int
-	peerExtendedConnect bool // the peer takes extended CONNECT
+	peerExtendedConnect bool // the peer accepts extended CONNECT
 
 	enc headerEncoder
 
-	writerSleeping bool      // the writer waits in wake
-	writerCond     sync.Cond // for the writer: there is something to do
-	dataCond       sync.Cond // for streams with data: room in buf and window
-	headersCond    sync.Cond // for streams with a head: room in buf
-	closing        bool      // write what is there, then stop
-	err            error     // nothing can be written any more
+	writerSleeping bool      // the writer is waiting on writerCond
+	writerCond     sync.Cond // signals work for the writer
+	dataCond       sync.Cond // signals room in buf and window credit
+	headersCond    sync.Cond // signals room in buf
+	closing        bool      // flush pending output, then stop
+	err            error     // set once writing is impossible
 
-	dataFrames atomic.Int64 // sent since the reader looked
-	full       atomic.Bool  // buf has reached outputBound
+	dataFrames atomic.Int64 // sent since the reader last checked
+	full       atomic.Bool  // buf has reached maxPendingOutput
 }
 
 type outputBuffer struct{ b []byte }
 
-// largestData is the longest DATA frame that is sent to a peer that takes longer ones: what a copy of a body writes at once.
+// maxSendDataSize is the size of the largest DATA frame that is sent, even if
+// the peer accepts more. It matches the size of one write when a body is
+// copied.
 const maxSendDataSize = 32 << 10
 
-// outputSizes: a few heads, the answers of a batch, a busy connection, and all that a body's writer may queue: outputBound and
-// the frame that goes beyond it. A buffer grows by moving into the next size, so that the memory of either is used again.
-// The pools may be shared by all connections; they hold memory, no state.
+// outputSizes lists the size classes of output buffers. They fit a few header
+// blocks, the responses of one batch, a busy connection, and the most that a
+// body writer can queue (maxPendingOutput plus one frame). A buffer grows by
+// moving to the next class, so that both buffers can be reused. The pools hold
+// only memory and no state, so all connections share them.
 var (
 	outputSizes = [...]int{4 << 10, 16 << 10, 64 << 10, maxPendingOutput + maxSendDataSize + 4<<10}
 	outputPools [len(outputSizes)]sync.Pool
 )
 
-// newOutputBuffer returns an empty buffer for n bytes, as far as there are buffers of that size.
+// newOutputBuffer returns an empty buffer from the smallest size class that
+// fits n bytes, or from the largest class if none does.
 func newOutputBuffer(n int) *outputBuffer {
 	class := sizeClassFor(outputSizes[:], n)
 	if b, ok := outputPools[class].Get().(*outputBuffer); ok {
@@ -72,7 +82,8 @@ func newOutputBuffer(n int) *outputBuffer {
 }
 
 func freeOutputBuffer(b *outputBuffer) {
-	if class := slices.Index(outputSizes[:], cap(b.b)); class >= 0 { // else it has grown beyond all sizes
+	// Oversized buffers are not pooled.
+	if class := slices.Index(outputSizes[:], cap(b.b)); class >= 0 {
 		b.b = b.b[:0]
 		outputPools[class].Put(b)
 	}
@@ -86,7 +97,8 @@ func (o *output) init(bulk BulkTransport) {
 	o.enc.init(o)
 }
 
-// pending returns the buffer that frames are appended to. Callers hold mu.
+// pendingBuffer returns the buffer to which frames are appended, allocating it
+// if necessary. The caller must hold o.mu.
 func (o *output) pendingBuffer() *outputBuffer {
 	if o.buf == nil {
 		o.buf = newOutputBuffer(o.recentBatchSize)
@@ -94,8 +106,9 @@ func (o *output) pendingBuffer() *outputBuffer {
 	return o.buf
 }
 
-// reserve makes room for n more bytes in the pending buffer. Callers hold mu. Whoever appends a little may do without: append
-// finds memory by itself.
+// reserve makes room for n more bytes in the pending buffer. The caller must
+// hold o.mu. Small writes may skip reserve, because append grows the buffer if
+// necessary.
 func (o *output) reserve(n int) {
 	b := o.pendingBuffer()
 	if len(b.b)+n <= cap(b.b) {
@@ -103,24 +116,27 @@ func (o *output) reserve(n int) {
 	}
 	larger := newOutputBuffer(len(b.b) + n)
 	if len(b.b)+n > cap(larger.b) {
-		return // beyond all sizes: a head of many fields
+		return // huge header block; let append grow it
 	}
 	larger.b = append(larger.b, b.b...)
 	o.buf = larger
 	freeOutputBuffer(b)
 }
 
-// Write is where the HPACK encoder puts its bytes.
+// Write appends p to the pending buffer and never fails. The HPACK encoder
+// writes its output here.
 func (o *output) Write(p []byte) (int, error) {
 	b := o.pendingBuffer()
 	b.b = append(b.b, p...)
 	return len(p), nil
 }
 
-// room tells whether streams may append.
+// hasRoom reports whether the pending output is below maxPendingOutput, so that
+// streams may append frames.
 func (o *output) hasRoom() bool { return o.buf == nil || len(o.buf.b)+o.blockBytes < maxPendingOutput }
 
-// dirty wakes the writer. Callers hold mu and have appended something.
+// wakeWriter wakes the writer goroutine after frames were appended. The caller
+// must hold o.mu.
 func (o *output) wakeWriter() {
 	if o.writerSleeping {
 		o.writerSleeping = false
@@ -131,8 +147,10 @@ func (o *output) wakeWriter() {
 	}
 }
 
-// wait blocks a stream until there may be room or window, or something else has changed. Whoever returns from it and leaves
-// room passes the signal on (passOn), so that one event wakes as many as it can serve and no more.
+// waitForRoom blocks a stream until buffer space or connection credit may be
+// available, or the stream's state changes. A stream that is woken and leaves
+// capacity unused must call wakeNextWaiter, so that one event wakes only as
+// many streams as can proceed.
 func (o *output) waitForRoom() {
 	o.dataWaiters++
 	o.dataCond.Wait()
@@ -145,14 +163,16 @@ func (o *output) wakeNextWaiter() {
 	}
 }
 
-// control appends a control frame. It never waits; limit bounds how many may lie there.
+// queueControl calls add to append a control frame to the output, without
+// waiting for room. It returns false if limit control frames are already
+// queued.
 func (o *output) queueControl(limit int, add func(b []byte) []byte) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.queueControlLocked(limit, add)
 }
 
-// controlLocked is control for callers that hold mu.
+// queueControlLocked is like queueControl, but the caller must hold o.mu.
 func (o *output) queueControlLocked(limit int, add func(b []byte) []byte) bool {
 	if o.err != nil || o.closing {
 		return true
@@ -169,7 +189,8 @@ func (o *output) queueControlLocked(limit int, add func(b []byte) []byte) bool {
 
 var errWriterClosed = errors.New("h2: the connection's output is closed")
 
-// run is the writer goroutine. It returns when the output is closed and written, or when the transport fails.
+// writeLoop is the body of the writer goroutine. It writes pending output to w
+// until the output is closed and flushed, or until a write fails.
 func (o *output) writeLoop(w io.Writer, wrote *atomic.Int64) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -184,7 +205,7 @@ func (o *output) writeLoop(w io.Writer, wrote *atomic.Int64) error {
 			o.writerSleeping = false
 		}
 		o.mu.Unlock()
-		runtime.Gosched() // every stream that the reader has just woken adds its frames first
+		runtime.Gosched() // let newly woken streams add frames
 		o.mu.Lock()
 
 		buf, blocks := o.buf, o.blocks
@@ -200,17 +221,20 @@ func (o *output) writeLoop(w io.Writer, wrote *atomic.Int64) error {
 		wrote.Add(n)
 		freeOutputBuffer(buf)
 		o.mu.Lock()
-		o.recentBatchSize = max(size, o.recentBatchSize-o.recentBatchSize/8) // so that the next buffer has the right size at once; forgotten slowly, since batches differ
+		// Remember the batch size, so that the next buffer starts large enough.
+		// The value decays slowly, because batch sizes vary.
+		o.recentBatchSize = max(size, o.recentBatchSize-o.recentBatchSize/8)
 		o.spareBlocks = blocks[:0]
 		if err != nil {
 			o.err = err
-			o.headersCond.Broadcast() // streams that the connection does not know yet
+			o.headersCond.Broadcast() // wake streams that have no ID yet
 			return err
 		}
 	}
 }
 
-// close lets the writer stop when it has written what is there; last is appended to that.
+// close calls last to append the final frame, and makes the writer stop once it
+// has flushed the pending output.
 func (o *output) close(last func(b []byte) []byte) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -225,19 +249,22 @@ func (o *output) close(last func(b []byte) []byte) {
 	o.headersCond.Broadcast()
 }
 
-// placed is a block in the output: it goes out before buf.b[at:].
+// A queuedBlock is a chunk that is written without being copied into the output
+// buffer. It is sent immediately before the buffer's bytes from offset onward.
 type queuedBlock struct {
 	offset int
 	chunk  *chunk
 }
 
-// place puts a block behind what is in the output. Callers hold mu.
+// queueBlock queues c after the bytes that are currently in the output. The
+// caller must hold o.mu.
 func (o *output) queueBlock(c *chunk) {
 	o.blocks = append(o.blocks, queuedBlock{len(o.pendingBuffer().b), c})
 	o.blockBytes += c.len()
 }
 
-// write writes a batch. It is called without mu.
+// writeBatch writes b, interleaved with blocks, to the transport and frees the
+// blocks. The caller must not hold o.mu.
 func (o *output) writeBatch(w io.Writer, b []byte, blocks []queuedBlock) (int64, error) {
 	if len(blocks) == 0 {
 		n, err := w.Write(b)
@@ -253,15 +280,18 @@ func (o *output) writeBatch(w io.Writer, b []byte, blocks []queuedBlock) (int64,
 	return n, err
 }
 
-// recordSize is the most that a TLS record holds. A write that is not a multiple of it costs a further, short record.
+// tlsRecordSize is the maximum payload of a TLS record. A write that is not a
+// multiple of it costs an additional short record.
 const tlsRecordSize = 16 << 10
 
-// gather cuts a batch into pieces for WriteBuffers, each a whole number of records as far as that goes. What is between two blocks
-// (the second one's frame header, and short frames) and what the first one has beyond a whole record are copied into the second
-// one's headroom.
+// gatherBuffers splits a batch into slices for WriteBuffers and appends them to
+// bufs. Where possible, each slice is a whole number of TLS records. To achieve
+// this, a block's headroom receives a copy of the previous block's partial
+// record and of the bytes between the two blocks, which are a frame header and
+// any short frames.
 func gatherBuffers(bufs [][]byte, b []byte, blocks []queuedBlock) [][]byte {
 	from := 0
-	var rest []byte // of the block before
+	var rest []byte // partial record of the previous block
 	for _, p := range blocks {
 		between := b[from:p.offset]
 		from = p.offset

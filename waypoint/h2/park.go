@@ -6,30 +6,46 @@ import (
 	"time"
 )
 
-// A handler that waits for a peer with nothing to say costs a goroutine and its stack, which a request has grown to 8 KiB.
-// With ten thousand idle tunnels that is most of a proxy's memory, so such a handler can give its goroutine back: [Conn.ParkIdle],
-// called every second or so, tells those that have waited since the call before, and when the peer speaks a new goroutine goes
-// on where the old one stopped. A stream that is busy never notices.
+// parkState tracks whether a stream's handler is parked, which means that it
+// has released its goroutine while the stream is idle.
+//
+// A handler that waits for an idle peer holds a goroutine whose stack has grown
+// to 8 KiB. With ten thousand idle tunnels, these stacks are most of the
+// proxy's memory. [Conn.ParkIdle], which is called about once a second,
+// therefore parks handlers that have been waiting since its previous call. When
+// the peer sends data, a new goroutine resumes the handler. Busy streams are
+// not affected.
 type parkState struct {
-	waiting       bool          // in AwaitOrPark
-	marked        bool          // … since the last ParkIdle at least
-	parkRequested bool          // ParkIdle wants the goroutine back
-	resume        func()        // parked: goes on when there is something to read
-	idleTimeout   time.Duration // see CloseIdle; 0: none
-	waitingSince  int64         // when ParkIdle saw first that it waits; unix nanoseconds
-	// parks and returns count goroutines that parked, and those that have left the handler: the last one finishes the stream.
+	waiting       bool          // blocked in AwaitOrPark
+	marked        bool          // already waiting at the last ParkIdle
+	parkRequested bool          // set by ParkIdle
+	resume        func()        // non-nil while parked
+	idleTimeout   time.Duration // set by CloseIdle; 0 means none
+	// waitingSince is the time, in Unix nanoseconds, at which ParkIdle first
+	// found the handler waiting.
+	waitingSince int64
+	// parkCount counts the goroutines that parked, and returnCount those that
+	// have returned from the handler. The last goroutine to return finishes the
+	// stream.
 	parkCount, returnCount uint32
 }
 
-// Sleeper is who waits in AwaitOrPark.
+// A Parkable is a stream handler that can release its goroutine while it waits
+// in AwaitOrPark.
 type Parkable interface {
-	// Park is called when the goroutine is about to be given back, on that goroutine. It lets go of what an idle tunnel does not need, and returns what goes on later.
+	// Park is called on the handler's goroutine just before that goroutine is
+	// released. It frees the resources that an idle tunnel does not need, and
+	// returns the function that later resumes the handler.
 	Park() (resume func())
 }
 
-// AwaitOrPark waits like Await until Read would not block, and returns false; or it returns true: then the caller must leave the
-// stream's handler without touching the stream again, and the sleeper's resume will be called in a goroutine of its own when there is
-// something to read (or the end, or an error). resume then stands for the handler: what holds for it holds for resume.
+// AwaitOrPark waits until Read would not block and returns false, unless
+// [Conn.ParkIdle] parks the stream first, in which case it returns true.
+//
+// After it returns true, the caller must return from the stream's handler
+// without using the stream again. The function returned by handler.Park is
+// called in another goroutine when data, the end of the stream or an error
+// arrives. That function replaces the handler, and the same rules apply to it.
 func (t tunnel) AwaitOrPark(handler Parkable) (parked bool) {
 	r := &t.recv
 	p := &r.park
@@ -51,21 +67,25 @@ func (t tunnel) AwaitOrPark(handler Parkable) (parked bool) {
 	r.parked.Store(true)
 	readable := !wouldBlock()
 	r.mu.Unlock()
-	if readable { // meanwhile, and nobody was there to be woken
+	if readable { // became readable while Park was running
 		t.unpark()
 	}
 	return true
 }
 
-// CloseIdle makes a wait in AwaitOrPark end as if the peer had closed, when it has lasted for so long; 0: never. ParkIdle looks after that, so
-// it may last up to one of its intervals longer.
+// CloseIdle sets an idle timeout for AwaitOrPark. A wait that lasts longer than
+// after ends as if the peer had closed the tunnel. Zero means no timeout.
+// ParkIdle enforces the timeout, so it may fire up to one ParkIdle interval
+// late.
 func (t tunnel) CloseIdle(after time.Duration) {
 	t.recv.mu.Lock()
 	defer t.recv.mu.Unlock()
 	t.recv.park.idleTimeout = after
 }
 
-// ParkIdle takes the goroutines of streams that have waited in AwaitOrPark since the last call, and says how many.
+// ParkIdle releases the goroutines of streams that have been waiting in
+// AwaitOrPark since the previous call, and returns their number. It also
+// enforces the idle timeouts set by CloseIdle.
 func (c *Conn) ParkIdle() (parked int) {
 	c.mu.Lock()
 	list := slices.Collect(maps.Values(c.streams))
@@ -92,13 +112,14 @@ func (c *Conn) ParkIdle() (parked int) {
 		}
 		r.mu.Unlock()
 		if idle {
-			s.wakeReader() // who waits sees that no more is to come, and closes
+			s.wakeReader() // the handler sees the end and closes
 		}
 	}
 	return parked
 }
 
-// wake tells whoever waits for the stream that there is something to read.
+// wakeReader wakes the goroutine that waits to read from s, or resumes the
+// handler if it is parked.
 func (s *Stream) wakeReader() {
 	s.recv.ready.Broadcast()
 	if s.recv.parked.Load() {
@@ -118,8 +139,10 @@ func (s *Stream) unpark() {
 	}
 }
 
-// left notes that a goroutine has left the handler, and tells whether it was the last: the one that did not park, or an older
-// one that was slower to leave.
+// recordHandlerReturn records that a goroutine has returned from the handler,
+// and reports whether it was the last one. The last one is either the goroutine
+// that did not park, or an earlier goroutine that parked but was slower to
+// return.
 func (s *Stream) recordHandlerReturn() (last bool) {
 	r := &s.recv
 	r.mu.Lock()

@@ -7,28 +7,33 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// queue holds received bytes in chunks that come from pools, so that an empty queue holds nothing.
+// A chunkQueue is a FIFO queue of received bytes. It stores them in pooled
+// chunks, so an empty queue holds no memory.
 type chunkQueue struct {
 	head, tail *chunk
 	size       int
 }
 
-// chunk is a piece of a queue, and a [message.Block] once it has left the queue.
+// A chunk is a pooled buffer in a chunkQueue. After it is removed from the
+// queue, it serves as a [message.Block].
 type chunk struct {
 	next *chunk
-	buf  []byte // the whole memory
-	r, w int    // what is unread: buf[r:w]
+	buf  []byte // the entire buffer
+	r, w int    // buf[r:w] is unread
 }
 
-// largeChunk holds a full frame. Before it there is room for what goes out before a block: frame headers, short frames, and
-// what is left of the block before (output.gather); the sum is a size that Go's allocator has.
+// A chunk of largeChunkSize holds a full frame, preceded by chunkHeadroom
+// bytes. gatherBuffers uses the headroom for bytes that are sent just before
+// the chunk: frame headers, short frames and the remainder of the previous
+// block. The total is one of the Go allocator's size classes.
 const (
 	largeChunkSize = chunkHeadroom + defaultMaxFrameSize
 	chunkHeadroom  = 2 << 10
 )
 
-// chunkSizes: a small answer, the smallest window, a page, a full frame. Chunks of one size are interchangeable, so the pools may be shared by all
-// connections; they hold memory, no state.
+// chunkSizes lists the size classes of chunks. They fit a small response, the
+// smallest window, a page and a full frame. Chunks of one size are
+// interchangeable and hold no state, so all connections share the pools.
 var (
 	chunkSizes = [...]int{1 << 10, 2 << 10, 4 << 10, largeChunkSize}
 	chunkPools [len(chunkSizes)]sync.Pool
@@ -53,7 +58,8 @@ func (c *chunk) free() {
 	chunkPools[slices.Index(chunkSizes[:], len(c.buf))].Put(c)
 }
 
-// sizeFor is the index of the first of some sizes, in ascending order, that is enough for n bytes, or of the last one.
+// sizeClassFor returns the index of the smallest entry in sizes that fits n
+// bytes, or the last index if none does. sizes must be in ascending order.
 func sizeClassFor(sizes []int, n int) int {
 	i, _ := slices.BinarySearch(sizes, n)
 	return min(i, len(sizes)-1)
@@ -67,7 +73,7 @@ func (c *chunk) Free() { c.free() }
 
 func (c *chunk) len() int { return c.w - c.r }
 
-// room is the memory that is still free.
+// freeSpace returns the unwritten part of the chunk's buffer.
 func (c *chunk) freeSpace() []byte { return c.buf[c.w:] }
 
 // push copies p to the end of the queue.
@@ -85,7 +91,8 @@ func (q *chunkQueue) push(p []byte) {
 	}
 }
 
-// link makes c, which must not be empty, the end of the queue.
+// pushChunk adds c to the end of the queue without copying. c must not be
+// empty.
 func (q *chunkQueue) pushChunk(c *chunk) {
 	q.size += c.len()
 	q.linkTail(c)
@@ -100,7 +107,8 @@ func (q *chunkQueue) linkTail(c *chunk) {
 	q.tail = c
 }
 
-// pop copies bytes from the beginning of the queue to p.
+// pop moves up to len(p) bytes from the front of the queue into p and returns
+// their number.
 func (q *chunkQueue) pop(p []byte) int {
 	n := 0
 	for n < len(p) && q.head != nil {
@@ -118,7 +126,8 @@ func (q *chunkQueue) pop(p []byte) int {
 	return n
 }
 
-// take takes the first chunk out of the queue; nil if it is longer than limit.
+// popChunk removes and returns the first chunk. It returns nil if the queue is
+// empty or the chunk holds more than limit bytes.
 func (q *chunkQueue) popChunk(limit int64) *chunk {
 	h := q.head
 	if h == nil || int64(h.len()) > limit {
@@ -129,7 +138,8 @@ func (q *chunkQueue) popChunk(limit int64) *chunk {
 	return h
 }
 
-// unlink takes the first chunk out of the list.
+// unlinkHead removes the first chunk from the linked list. It does not update
+// q.size.
 func (q *chunkQueue) unlinkHead() {
 	h := q.head
 	if q.head = h.next; q.head == nil {
@@ -138,7 +148,7 @@ func (q *chunkQueue) unlinkHead() {
 	h.next = nil
 }
 
-// drop empties the queue and returns how many bytes were in it.
+// discardAll empties the queue and returns the number of bytes discarded.
 func (q *chunkQueue) discardAll() int {
 	n := q.size
 	for c := q.head; c != nil; {

@@ -10,41 +10,48 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// reader is the state of the reading half. It belongs to the goroutine in [Conn.Serve].
+// A reader holds the state of a connection's receiving half. Only the goroutine
+// that runs [Conn.Serve] uses it.
 type reader struct {
-	wantPreface      string // what is still to come of it
-	settingsReceived bool   // the first frame, SETTINGS, came
+	wantPreface      string // the part of the preface still expected
+	settingsReceived bool   // the peer's first SETTINGS arrived
 
 	data    dataFrame
 	block   headerBlock
 	decoder *hpack.Decoder
 
-	initialWindow    int64 // the window that the peer's streams begin with, as far as it knows
+	initialWindow    int64 // as last acknowledged by the peer
 	window           int64 // the connection's receive window
-	unreturnedCredit int64 // what has not been given back of it
+	unreturnedCredit int64 // connection credit owed to the peer
 
-	streamsToWake     []*Stream // to be woken at the end of the batch
-	queuedBytes       int64     // bytes that the batch has put into queues
-	bytesSinceYield   int64     // such bytes since the reader last let others run
-	startedGoroutines int       // goroutines, for streams that had none
-	unpublishedBytes  int64     // bytes that no stream knows of yet; see publish
-	settingsAcked     bool      // our SETTINGS are in force
-	earlyRejectCount  int       // streams beyond the limit, opened before the peer had seen it
-	lastEarlyRejectID uint32    // the last of them
+	streamsToWake     []*Stream // woken at the end of the batch
+	queuedBytes       int64     // queued during the current batch
+	bytesSinceYield   int64     // queued since the reader last yielded
+	startedGoroutines int       // for new and parked streams
+	unpublishedBytes  int64     // read directly; see publishChunk
+	settingsAcked     bool      // the peer acknowledged local SETTINGS
+	// earlyRejectCount counts streams that were rejected before the peer
+	// acknowledged the stream limit.
+	earlyRejectCount int
+	// lastEarlyRejectID is the ID of the last stream counted in
+	// earlyRejectCount.
+	lastEarlyRejectID uint32
 }
 
-// dataFrame is the DATA frame that the reader is in the middle of.
+// A dataFrame describes the DATA frame that the reader is currently consuming.
 type dataFrame struct {
 	inProgress bool
-	stream     *Stream // nil: the bytes are dropped
-	remaining  int     // of the data
+	stream     *Stream // nil if the payload is discarded
+	remaining  int     // payload bytes not yet read
 	padding    int
 	endStream  bool
-	large      bool // a block or more, and no padding
+	large      bool // unpadded and at least minBlockSize
 }
 
-// Read buffers: a connection begins with a small one; a read that fills it gets a large one, which takes a whole TLS record
-// beside a part of a frame. After quietReads reads that did not need it, it goes back.
+// A connection starts with a small read buffer. When a read fills it, the
+// connection switches to a large buffer, which holds a whole TLS record in
+// addition to a partial frame. It switches back after shrinkAfterReads reads
+// that did not need the large buffer.
 const (
 	smallReadBufferSize = 4 << 10
 	largeReadBufferSize = 32 << 10
@@ -62,12 +69,13 @@ func (r *reader) init(c *Conn) {
 	r.block.allowExtendedConnect = c.opts.EnableConnectProtocol
 	r.decoder = hpack.NewDecoder(4096, func(f hpack.HeaderField) {
 		if !r.block.addField(f) {
-			r.decoder.SetEmitEnabled(false) // the rest is decoded for the state only
+			r.decoder.SetEmitEnabled(false) // decode the rest only for HPACK state
 		}
 	})
 }
 
-// read runs until the connection ends and says why it did.
+// readLoop processes prefix and then reads frames from the transport until the
+// connection ends. It returns the error that ended it.
 func (c *Conn) readLoop(prefix []byte) error {
 	small := make([]byte, smallReadBufferSize)
 	buf := small
@@ -93,7 +101,9 @@ func (c *Conn) readLoop(prefix []byte) error {
 		rest := buf[used:have]
 		switch need := c.requiredBufferSize(rest); {
 		case need > len(buf):
-			// One frame is longer than the buffer: only with a larger MaxFrameSize, and no longer than that.
+			// A frame is larger than the buffer. This happens only if
+			// MaxFrameSize was raised, and the buffer never grows beyond one
+			// such frame.
 			buf = append(make([]byte, 0, need), rest...)[:need]
 		case large == nil && len(rest) < largeReadBufferSize && (full || need > smallReadBufferSize) &&
 			!c.canReadDirect():
@@ -117,16 +127,23 @@ func (c *Conn) readLoop(prefix []byte) error {
 	}
 }
 
-// fill waits for bytes behind the have first ones of buf, of which none are a whole frame, and returns how many it has put there. Those of a
-// long DATA frame go to where its stream queues them. What has come behind them is handled before the next wait: a whole frame may be no
-// longer than its header, like the empty one with which a stream ends, and the peer may have nothing more to say.
+// fillBuffer waits for more input, stores it in buf after the first have bytes,
+// and returns the number of bytes added. The first have bytes must not contain
+// a complete frame. The payload of a large DATA frame goes directly to its
+// stream's queue instead of into buf.
+//
+// If a complete frame header follows that payload, fillBuffer returns without
+// blocking again. The header may be a whole frame, such as the empty DATA frame
+// that ends a stream, and the peer may have nothing more to send.
 func (c *Conn) fillBuffer(buf []byte, have int) (n int, err error) {
 	if have == 0 && c.canReadDirect() {
 		if n, err = c.readDirectFrames(buf[:frameHeaderLen]); err != nil || n == frameHeaderLen {
 			return n, err
 		}
 		if !c.reader.data.inProgress {
-			buf = buf[:frameHeaderLen] // more of a body is likely to come: it has a better place to go to
+			// Read only a frame header. More DATA is likely to follow, and it
+			// can then be read directly.
+			buf = buf[:frameHeaderLen]
 		}
 	}
 	k, err := c.rw.Read(buf[have+n:])
@@ -134,12 +151,14 @@ func (c *Conn) fillBuffer(buf []byte, have int) (n int, err error) {
 	return n + k, err
 }
 
-// largestControl is the longest frame other than DATA that is read, if MaxFrameSize allows it at all.
+// maxNonDataFrameSize returns the size of the largest non-DATA frame that the
+// reader buffers. MaxFrameSize may impose a lower limit.
 func (c *Conn) maxNonDataFrameSize() int {
 	return max(defaultMaxFrameSize, int(min(c.opts.MaxHeaderListSize, maxFrameSize)))
 }
 
-// need tells how many bytes the frame at the beginning of rest takes in the buffer.
+// requiredBufferSize returns the read buffer size, in bytes, needed to process
+// the frame at the start of rest.
 func (c *Conn) requiredBufferSize(rest []byte) int {
 	if c.reader.data.inProgress || c.reader.wantPreface != "" || len(rest) < frameHeaderLen {
 		return frameHeaderLen + 1
@@ -151,7 +170,8 @@ func (c *Conn) requiredBufferSize(rest []byte) int {
 	return frameHeaderLen + h.length
 }
 
-// batch parses what has come and wakes the streams it was for. It returns how many bytes it has used up.
+// processBatch processes the frames in b and then wakes the streams that they
+// affect. It returns the number of bytes consumed.
 func (c *Conn) processBatch(b []byte) (used int, err error) {
 	for used < len(b) {
 		n, frameErr := c.processFrame(b[used:])
@@ -175,7 +195,9 @@ func (r *reader) markForWake(s *Stream) {
 	}
 }
 
-// step takes one frame, or a part of a DATA frame, from the beginning of b. 0: it needs more bytes.
+// processFrame consumes one frame, part of a DATA frame, or part of the client
+// preface from the start of b. It returns the number of bytes consumed, or 0 if
+// it needs more input.
 func (c *Conn) processFrame(b []byte) (int, error) {
 	r := &c.reader
 	if r.wantPreface != "" {
@@ -206,7 +228,8 @@ func (c *Conn) processFrame(b []byte) (int, error) {
 		return c.beginData(h, b[frameHeaderLen:])
 	}
 	if h.length > c.maxNonDataFrameSize() {
-		// Only DATA streams through; anything else has to fit into the buffer.
+		// Only DATA frames are processed incrementally. Any other frame must
+		// fit in the read buffer.
 		return 0, newConnError(message.EnhanceYourCalm, "non-DATA frame exceeds the maximum header block size")
 	}
 	if len(b) < frameHeaderLen+h.length {
@@ -215,16 +238,20 @@ func (c *Conn) processFrame(b []byte) (int, error) {
 	return frameHeaderLen + h.length, c.dispatchFrame(h, b[frameHeaderLen:frameHeaderLen+h.length])
 }
 
-// frameRules say for each type but DATA where its frames may be and how long (RFC 9113, 6), and who handles one that keeps to that.
+// frameRules lists, for each frame type except DATA, whether it may appear on
+// stream 0 or on other streams, its allowed payload length (RFC 9113, 6), and
+// the handler for a valid frame.
 var frameRules = [...]struct {
 	name             string
 	onConn, onStream bool
 	minLen, maxLen   int
 	handle           func(*Conn, frameHeader, []byte) error
 }{
-	frameHeaders:      {"HEADERS", false, true, 0, maxFrameSize, (*Conn).onHeaders},
-	frameContinuation: {"CONTINUATION", true, true, 0, maxFrameSize, (*Conn).onContinuation}, // where its HEADERS was; see step
-	framePriority:     {"PRIORITY", false, true, 0, maxFrameSize, (*Conn).onPriority},        // a wrong length is an error of the stream
+	frameHeaders: {"HEADERS", false, true, 0, maxFrameSize, (*Conn).onHeaders},
+	// processFrame checks the stream ID.
+	frameContinuation: {"CONTINUATION", true, true, 0, maxFrameSize, (*Conn).onContinuation},
+	// A bad length is a stream error.
+	framePriority:     {"PRIORITY", false, true, 0, maxFrameSize, (*Conn).onPriority},
 	frameRSTStream:    {"RST_STREAM", false, true, 4, 4, (*Conn).onRSTStream},
 	frameSettings:     {"SETTINGS", true, false, 0, maxFrameSize, (*Conn).onSettings},
 	framePing:         {"PING", true, false, 8, 8, (*Conn).onPing},
@@ -232,7 +259,8 @@ var frameRules = [...]struct {
 	frameWindowUpdate: {"WINDOW_UPDATE", true, true, 4, 4, (*Conn).onWindowUpdate},
 }
 
-// frame handles any frame but DATA.
+// dispatchFrame validates a non-DATA frame against frameRules and calls its
+// handler.
 func (c *Conn) dispatchFrame(h frameHeader, p []byte) error {
 	if int(h.typ) >= len(frameRules) {
 		return c.chargeControlFrames(1, "unknown")
@@ -251,7 +279,9 @@ func (c *Conn) dispatchFrame(h frameHeader, p []byte) error {
 	}
 }
 
-// beginData checks a DATA frame and its effect on the windows.
+// beginData validates the start of a DATA frame and charges the frame to the
+// receive windows. It returns the number of bytes consumed, or 0 if it needs
+// more input.
 func (c *Conn) beginData(h frameHeader, p []byte) (int, error) {
 	r := &c.reader
 	if h.streamID == 0 {
@@ -310,7 +340,9 @@ func (c *Conn) beginData(h frameHeader, p []byte) (int, error) {
 	return used, nil
 }
 
-// admit tells whether the stream takes a DATA frame; if not, it has been reset.
+// admitData reports whether s accepts a DATA frame whose total length is frame
+// and whose payload length is data. If it returns false, the stream has been
+// reset.
 func (c *Conn) admitData(s *Stream, frame, data int, end bool) (bool, error) {
 	v := &s.recv
 	v.mu.Lock()
@@ -319,7 +351,7 @@ func (c *Conn) admitData(s *Stream, frame, data int, end bool) (bool, error) {
 	avail, overflow := v.window.avail, v.window.isExceeded()
 	credit := uint32(0)
 	if frame > data && !overflow && !end {
-		credit = v.window.creditAfterRead(v.data.size+data, c) // nobody will read the padding
+		credit = v.window.creditAfterRead(v.data.size+data, c) // padding is never read
 	}
 	v.mu.Unlock()
 	if v.bodyBytes += int64(data); data > 0 {
@@ -337,7 +369,7 @@ func (c *Conn) admitData(s *Stream, frame, data int, end bool) (bool, error) {
 	case v.bodiless && data > 0:
 		return false, c.resetForPeerError(s, message.ProtocolError, "unexpected body in a 204, 304 or HEAD response")
 	case closed && data > 0:
-		s.Reset(message.NoError) // a tunnel that this side has closed; see tunnel.Close
+		s.Reset(message.NoError) // closed locally; see tunnel.Close
 		return false, nil
 	}
 	if credit > 0 {
@@ -346,7 +378,8 @@ func (c *Conn) admitData(s *Stream, frame, data int, end bool) (bool, error) {
 	return true, nil
 }
 
-// dataBytes takes bytes of the open DATA frame.
+// consumeData copies payload of the current DATA frame from b to its stream's
+// queue and skips padding. It returns the number of bytes consumed.
 func (c *Conn) consumeData(b []byte) (int, error) {
 	d := &c.reader.data
 	n := min(len(b), d.remaining)
@@ -369,7 +402,8 @@ func (c *Conn) consumeData(b []byte) (int, error) {
 	return n + skip, nil
 }
 
-// endData finishes the DATA frame if all of it has come.
+// endData finishes the current DATA frame if all of its payload and padding
+// have been read.
 func (c *Conn) endData() {
 	d := &c.reader.data
 	if d.remaining > 0 || d.padding > 0 {
@@ -378,14 +412,16 @@ func (c *Conn) endData() {
 	s, end := d.stream, d.endStream
 	*d = dataFrame{}
 	if s != nil && end {
-		c.publishChunk(s) // the end comes after the bytes
+		c.publishChunk(s) // queue the data before END_STREAM
 		c.onEndStream(s)
 	}
 }
 
-// endRecv notes the peer's END_STREAM.
+// onEndStream records that the peer has ended its side of s.
 func (c *Conn) onEndStream(s *Stream) {
-	both := s.markHalfClosed(closedRecv) // first, so that whoever reads the end may open the next stream
+	// Do this first, so that a goroutine that reads the end of the stream can
+	// immediately open the next one.
+	both := s.markHalfClosed(closedRecv)
 	s.recv.mu.Lock()
 	s.recv.endStream = true
 	s.recv.mu.Unlock()
@@ -395,7 +431,8 @@ func (c *Conn) onEndStream(s *Stream) {
 	}
 }
 
-// streamError resets one stream for its peer's fault.
+// resetForPeerError resets s with code because the peer violated the protocol
+// on it. It returns a connection error if the reset rate limit is exceeded.
 func (c *Conn) resetForPeerError(s *Stream, code message.ResetCode, reason string) error {
 	c.opts.Logger.Debug("h2: stream error", "stream", s.id, "code", codeName(code), "reason", reason)
 	s.abort(&message.ResetError{
@@ -406,7 +443,8 @@ func (c *Conn) resetForPeerError(s *Stream, code message.ResetCode, reason strin
 	return c.chargeReset()
 }
 
-// resetUnknown resets a stream that this side has no state of.
+// resetUnknownStream sends RST_STREAM for a stream ID that has no Stream. It
+// returns a connection error if the peer has caused too many resets.
 func (c *Conn) resetUnknownStream(id uint32, code message.ResetCode) error {
 	c.mu.Lock()
 	c.closedIDs.add(id, causeLocalReset)
@@ -425,11 +463,14 @@ func (c *Conn) resetUnknownStream(id uint32, code message.ResetCode) error {
 	return c.chargeReset()
 }
 
-// maxEarlyRefused is how many streams beyond the limit a client may open before it has seen our SETTINGS without that being
-// held against it: Envoy knows no limit until then, and opens a stream for each request of a burst.
+// maxEarlyRejects is the number of excess streams that a client may open before
+// it acknowledges the server's SETTINGS, without their resets counting against
+// the rate limit. Envoy assumes no stream limit until it sees SETTINGS, and
+// opens a stream for each request of a burst.
 const maxEarlyRejects = 10_000
 
-// idle tells whether a stream has not been opened yet.
+// isIdleStream reports whether the stream with the given ID has not been opened
+// yet.
 func (c *Conn) isIdleStream(id uint32) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -439,7 +480,9 @@ func (c *Conn) isIdleStream(id uint32) bool {
 	return id%2 == 0 || id > c.lastPeerID
 }
 
-// lateData judges a DATA frame on a stream that is not there.
+// handleLateData handles a DATA frame for a stream that is not open. Depending
+// on the stream's state, it ignores the frame, resets the stream, or returns a
+// connection error.
 func (c *Conn) handleLateData(id uint32) error {
 	if c.isIdleStream(id) {
 		if c.isAfterGoAway(id) {
@@ -453,9 +496,14 @@ func (c *Conn) handleLateData(id uint32) error {
 	return c.resetUnknownStream(id, message.StreamClosed)
 }
 
-// endedHow says how a stream ended that is not there any more. A client may give up any number of streams before the server has seen the first
-// reset, since each makes room for the next, and a server may refuse as many before the client knows the limit: those that are forgotten count
-// as such. To take what comes late for them for an error would end a connection that others use.
+// closeCauseOf returns how the closed stream with the given ID ended.
+//
+// A stream that is too old to be remembered is assumed to have been reset
+// locally in two cases. A client can reset any number of streams before the
+// server sees the first reset, because each reset frees a slot. A server can
+// reject just as many before the client learns the stream limit. Treating late
+// frames on these streams as errors would close a connection that other
+// requests share.
 func (c *Conn) closeCauseOf(id uint32) closeCause {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -466,7 +514,8 @@ func (c *Conn) closeCauseOf(id uint32) closeCause {
 	return cause
 }
 
-// tooLate tells whether a stream was opened after our last GOAWAY, so that all its frames are ignored (RFC 9113, 6.8).
+// isAfterGoAway reports whether the stream with the given ID was opened after
+// the final GOAWAY, in which case all its frames are ignored (RFC 9113, 6.8).
 func (c *Conn) isAfterGoAway(id uint32) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -14,12 +14,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// What is whole is handled before the reader waits. A peer may send any frame as its last word for a long time, behind any other and in
-// records of any size; whoever it is for sees it without another byte coming.
+// TestCompleteFramesAreHandledBeforeBlocking verifies that the reader handles
+// every complete frame before it blocks. A peer may pause for a long time after
+// any frame, with any record size, and the frame must take effect without
+// another byte arriving.
 //
-// Each connection here gets the same frames, and the peer falls silent at some places: every 499 bytes, beginning at another byte for each
-// connection, so that there is a silence behind every byte. Whenever the reader waits, what the streams' users and the peer have seen has to
-// be what the frames so far say.
+// Each connection in the test receives the same frames. The peer pauses every
+// 499 bytes, starting at a different offset for each connection, so that a
+// pause follows every byte. Whenever the reader blocks, the streams and the
+// peer must have observed the effects of all frames so far.
 func TestCompleteFramesAreHandledBeforeBlocking(t *testing.T) {
 	const every = 499
 	step := 1
@@ -43,7 +46,8 @@ func TestCompleteFramesAreHandledBeforeBlocking(t *testing.T) {
 			t.Run(fmt.Sprintf("%s, bulk %v, long frames", role, bulk), func(t *testing.T) {
 				for _, size := range []int{1<<14 + 1, 1 << 16, 262_080, 1 << 20} {
 					s := newPeerScript(role == "client", size, size)
-					for near := -12; near <= 12; near += min(step, 3) { // each frame's end, and the bytes around it
+					// Pause at and around each frame's end.
+					for near := -12; near <= 12; near += min(step, 3) {
 						var at []int
 						for _, end := range s.frameEnds {
 							if k := end + near; k > 0 && k < len(s.wire) && (len(at) == 0 || k > at[len(at)-1]) {
@@ -67,41 +71,47 @@ func pauseOffsets(first, end, every int) (at []int) {
 	return at
 }
 
-// seen is what can be noticed of a connection's frames.
+// observedState holds the observable effects of the frames that a connection
+// has received.
 type observedState struct {
-	pingAcks, settingsAcks int // answers to the peer's
+	pingAcks, settingsAcks int // acknowledgments sent to the peer
 	streams                [6]observedStream
 }
 
 type observedStream struct {
 	heads, body, ends, trailers, resets int
-	sent                                int // bytes that went out, for which the peer gave credit
+	sent                                int // bytes sent with the peer's credit
 }
 
-// reset notes the end of a stream whose bytes its user may have read or not.
+// reset records a stream reset. It clears the body count, because the data may
+// or may not have been read before the reset.
 func (v *observedStream) reset() { v.body, v.resets = 0, v.resets+1 }
 
-// script is what a peer sends, and what that means.
+// A peerScript holds the bytes that a peer sends and their expected effects.
 type peerScript struct {
-	client    bool // of ours
+	client    bool // the connection under test is a client
 	wire      []byte
-	frameEnds []int // of frames
+	frameEnds []int // offsets in wire
 	events    []scriptEvent
 }
 
-// event is what is to be seen once the wire's first at bytes have come. bytes more of them are body of a stream, seen one by one.
+// A scriptEvent is an effect that must be observed once the first offset bytes
+// of the script have arrived. If bytes is positive, that many body bytes
+// follow, and each must be observed as it arrives.
 type scriptEvent struct {
 	offset      int
 	apply       func(*observedState)
 	bytes       int
-	streamIndex int // the stream's index
+	streamIndex int // the stream that receives the body
 }
 
-// scripted is the stream with that index.
+// streamIDForIndex returns the ID of the client stream with the given
+// zero-based index.
 func streamIDForIndex(index int) uint32 { return uint32(2*index + 1) }
 
-// newScript has DATA frames of the sizes long and other, beside each kind of frame that a peer may send. Both are long enough to be read
-// into blocks.
+// newPeerScript returns a script that mixes DATA frames of the sizes long and
+// other with each kind of frame that a peer may send. Both sizes must be large
+// enough to be read directly into blocks.
 func newPeerScript(client bool, long, other int) *peerScript {
 	s := &peerScript{client: client}
 	var b bytes.Buffer
@@ -161,10 +171,11 @@ func newPeerScript(client bool, long, other int) *peerScript {
 	headers(0, false)
 	data(0, 5, 0, false)
 	data(0, long, 0, false)
-	data(0, 0, 0, true) // as ztunnel ends a session
+	data(0, 0, 0, true) // how ztunnel ends a session
 	ping()
 
-	// A head in three frames, credit behind long frames, and trailers.
+	// Send headers in three frames, WINDOW_UPDATEs next to large frames, and
+	// trailers.
 	add(fr.WriteHeaders(http2.HeadersFrameParam{StreamID: streamIDForIndex(1), BlockFragment: head[:1]}), nil)
 	add(fr.WriteContinuation(streamIDForIndex(1), false, head[1:3]), nil)
 	add(fr.WriteContinuation(streamIDForIndex(1), true, head[3:]), func(v *observedState) { v.streams[1].heads++ })
@@ -197,7 +208,8 @@ func newPeerScript(client bool, long, other int) *peerScript {
 	return s
 }
 
-// until says what is to be seen when so much has come.
+// expectedAt returns the state that must be observed after the first at bytes
+// of the script have arrived.
 func (s *peerScript) expectedAt(at int) (v observedState) {
 	for _, e := range s.events {
 		if e.bytes > 0 {
@@ -209,7 +221,8 @@ func (s *peerScript) expectedAt(at int) (v observedState) {
 	return v
 }
 
-// play runs a connection whose peer falls silent at the given places.
+// play runs the script on a new connection. The peer pauses at the offsets in
+// pauses and sends records of the given size.
 func (s *peerScript) play(t *testing.T, bulk bool, pauses []int, record int) {
 	t.Helper()
 	p := &scriptTransport{peerScript: s, bulk: bulk, pauses: pauses, recordSize: record, done: make(chan struct{})}
@@ -227,18 +240,19 @@ func (s *peerScript) play(t *testing.T, bulk bool, pauses []int, record int) {
 	} else {
 		c = NewServer(p, o, func(st *Stream) { p.consumeStream(st, int(st.id/2)) })
 	}
-	_ = c.Serve() // ends with the script
+	_ = c.Serve() // returns when the script ends
 	close(p.done)
 	if p.failure != "" {
 		t.Fatalf("records of %d bytes: %s", record, p.failure)
 	}
 }
 
-// player is the transport of such a connection, and notes what is seen.
+// A scriptTransport feeds a peerScript to a connection and records the observed
+// effects.
 type scriptTransport struct {
 	*peerScript
 	bulk       bool
-	pauses     []int // places that are still to come
+	pauses     []int // offsets of the remaining pauses
 	recordSize int
 	offset     int
 	failure    string
@@ -247,7 +261,7 @@ type scriptTransport struct {
 	mu       sync.Mutex
 	changed  sync.Cond
 	observed observedState
-	out      []byte // of a frame that has not been written as a whole
+	out      []byte // an incomplete outgoing frame
 }
 
 func (p *scriptTransport) observe(change func(*observedState)) {
@@ -257,20 +271,20 @@ func (p *scriptTransport) observe(change func(*observedState)) {
 	p.changed.Broadcast()
 }
 
-// follow is the user of a stream.
+// consumeStream reads s to its end and records the events that it observes.
 func (p *scriptTransport) consumeStream(s *Stream, index int) {
 	note := func(change func(*observedStream)) { p.observe(func(v *observedState) { change(&v.streams[index]) }) }
-	defer func() { <-p.done }() // what a server leaves is reset
+	defer func() { <-p.done }() // returning early would reset the stream
 	if !p.client && s.WriteHead(okResponse(), false) != nil {
 		return
 	}
 	var h message.Head
 	if _, err := s.ReadHead(&h); err != nil {
-		return // the connection has ended before
+		return // the connection ended first
 	}
 	note(func(v *observedStream) { v.heads++ })
 	if index == 1 {
-		go func() { _, _ = s.Write(make([]byte, 1000)) }() // as far as there is credit
+		go func() { _, _ = s.Write(make([]byte, 1000)) }() // sends only as much as credit allows
 	}
 	for buf := make([]byte, 64<<10); ; {
 		n, err := s.Read(buf)
@@ -293,7 +307,8 @@ func (p *scriptTransport) consumeStream(s *Stream, index int) {
 	}
 }
 
-// Read is where the reader waits, if nothing is left to be had.
+// Read returns the next bytes of the script. At a pause, where a real transport
+// would block, it first verifies the observed state.
 func (p *scriptTransport) Read(b []byte) (int, error) {
 	if p.isPaused() {
 		if !p.waitForExpected() || p.offset == len(p.wire) {
@@ -318,7 +333,8 @@ func (p *scriptTransport) readNext(b []byte) int {
 	return n
 }
 
-// allSeen gives the users time to take what has been handed to them.
+// waitForExpected waits up to five seconds for the observed state to match the
+// expected state, and reports whether it did.
 func (p *scriptTransport) waitForExpected() bool {
 	want := p.expectedAt(p.offset)
 	late := time.AfterFunc(5*time.Second, func() {
@@ -355,7 +371,7 @@ func (p *scriptTransport) WriteBuffers(bufs [][]byte) (n int64, _ error) {
 	return n, nil
 }
 
-// Write sees the answers to the peer's frames.
+// Write records the frames that the connection sends in response to the script.
 func (p *scriptTransport) Write(b []byte) (int, error) {
 	p.out = append(p.out, b...)
 	p.out = bytes.TrimPrefix(p.out, []byte(http2.ClientPreface))

@@ -4,19 +4,23 @@ import (
 	"time"
 )
 
-// window is a stream's receive window. recvState.mu guards it.
+// A recvWindow is a stream's receive window. It is guarded by recvState.mu.
 type recvWindow struct {
-	initialSize    int64 // what it began with, as SETTINGS have it; what it has grown beyond that is counted in the budget
-	maxInitialSize int64 // … and the most that base has been
-	size           int64 // what the peer may have outstanding: sent and not yet read here
-	avail          int64 // what it may still send
+	// initialSize is the window size set by SETTINGS. Growth beyond it is
+	// charged to the budget.
+	initialSize    int64
+	maxInitialSize int64 // largest value of initialSize so far
+	size           int64 // limit on bytes sent but not yet read
+	avail          int64 // bytes that the peer may still send
 
-	sampleStart   int64 // when it was last measured how fast the stream is read, in ns since the connection began
-	sampleBytes   int64 // credit given since then
-	sampledBefore bool  // since is no longer when the stream began
+	// sampleStart is the start of the current read rate sample, in nanoseconds
+	// since Conn.startTime.
+	sampleStart   int64
+	sampleBytes   int64 // credit returned since sampleStart
+	sampledBefore bool  // this is not the stream's first sample
 
-	queueDrained bool // since credit was last given, the reader has had all that had come
-	streamEnded  bool // the stream is over, though somebody may still read what has come of it
+	queueDrained bool // queue ran empty since the last credit
+	streamEnded  bool // queued data may still be read
 }
 
 func newRecvWindow(first int64, c *Conn) recvWindow {
@@ -26,24 +30,31 @@ func newRecvWindow(first int64, c *Conn) recvWindow {
 	}
 }
 
-// overflows tells whether the peer has sent more than it may. What it has taken from its window before that became smaller may come late.
+// isExceeded reports whether the peer has sent more than the window allows. It
+// tolerates data that the peer sent before SETTINGS reduced the initial window.
 func (w *recvWindow) isExceeded() bool { return w.avail < w.initialSize-w.maxInitialSize }
 
-// smallWindow is what windows shrink to when the budget is short: one full frame.
+// shrunkWindowSize is the size to which receive windows shrink when the budget
+// is low. It fits one full frame.
 const shrunkWindowSize = defaultMaxFrameSize
 
-// minRTT stands in for shorter round trips: below it, it is the scheduling of goroutines that decides when credit is given.
+// minRTT is the lower bound on the round-trip time used for window tuning.
+// Below it, goroutine scheduling determines when credit is returned.
 const minRTT = 500 * time.Microsecond
 
-// farRTT is longer than the round trips within a data centre.
+// highRTTThreshold is the round-trip time from which a peer is treated as
+// distant. It is longer than round trips within a data center.
 const highRTTThreshold = 2 * time.Millisecond
 
-// creditStep is the most that is read of a stream before credit is given: of a large window the peer then has nearly all while credit is on its way, not
-// half, and updates are few all the same.
+// maxCreditBatch is the most data, in bytes, that is read from a stream before
+// credit is returned. With a large window, this leaves the peer nearly all of
+// the window, rather than half, while the credit is in transit, and updates
+// remain infrequent.
 const maxCreditBatch = 256 << 10
 
-// taken is called when bytes have been read and queued bytes still wait. It returns the credit to give: nothing until it is
-// half the window, or creditStep.
+// creditAfterRead returns the credit to send to the peer after a read that left
+// queued bytes in the queue. It returns 0 until the credit reaches half the
+// window or maxCreditBatch.
 func (w *recvWindow) creditAfterRead(queued int, c *Conn) uint32 {
 	w.queueDrained = w.queueDrained || queued == 0
 	if w.size-w.avail-int64(queued) < min(w.size/2, maxCreditBatch) {
@@ -56,13 +67,14 @@ func (w *recvWindow) creditAfterRead(queued int, c *Conn) uint32 {
 func (w *recvWindow) takeCredit(queued int) uint32 {
 	credit := w.size - w.avail - int64(queued)
 	if credit <= 0 {
-		return 0 // the window has shrunk: the peer uses up what it has
+		return 0 // the window has shrunk; withhold credit
 	}
 	w.avail += credit
 	return uint32(credit)
 }
 
-// adapt lets the window grow with what the path carries.
+// autotune grows the window to match the bandwidth-delay product, or shrinks it
+// if the budget is low.
 func (w *recvWindow) autotune(queued int, c *Conn) {
 	w.sampleBytes += w.size - w.avail - int64(queued)
 	emptied := w.queueDrained
@@ -86,7 +98,7 @@ func (w *recvWindow) autotune(queued int, c *Conn) {
 		want = w.targetForHighRTT(now, rtt)
 	}
 	want = min(want, int64(c.opts.MaxWindow))
-	for _, larger := range [...]int64{want, min(want, 2*w.size)} { // the budget may have room for less
+	for _, larger := range [...]int64{want, min(want, 2*w.size)} { // the budget may only allow less
 		if larger > w.size &&
 			c.opts.Budget.reserveGrowth(windowGrowth(larger, w.initialSize)-windowGrowth(w.size, w.initialSize)) {
 			w.size = larger
@@ -95,10 +107,15 @@ func (w *recvWindow) autotune(queued int, c *Conn) {
 	}
 }
 
-// near doubles the window if half of it went through in less than a round trip: then it is the window that limits the
-// sender, and twice the bandwidth-delay product has not been reached. While more than an eighth of it still waits to be read it is
-// the reader that is slow: a larger window would only make the queue longer, and bytes that have waited in a long queue have left
-// the processor's cache, so that each copy from there on takes three times as long.
+// targetForLowRTT returns the desired window size on a low-latency path, or 0
+// for no change.
+//
+// It doubles the window if half of it was read in less than a round trip. The
+// window then limits the sender and is below twice the bandwidth-delay product.
+// It does not grow the window while an eighth or more of it is still queued,
+// because the reader is then the bottleneck. A larger window would only
+// lengthen the queue, and data that waits in a long queue leaves the CPU cache,
+// which makes every later copy three times slower.
 func (w *recvWindow) targetForLowRTT(now, rtt int64, queued int) (want int64) {
 	if w.sampleBytes < w.size/2 {
 		return 0
@@ -111,10 +128,16 @@ func (w *recvWindow) targetForLowRTT(now, rtt int64, queued int) (want int64) {
 	return 2 * w.size
 }
 
-// far wants eight times what has been read in a round trip. A sender that waits for credit sends a window in one go, and credit
-// is given when half of it has been read, so that what is seen here may be half of what comes; and TCP doubles what it sends in each round trip until it has
-// found out what the path carries: the window has to be ahead of it. Since a window comes in one go, some of it always waits: the reader is slow only if it
-// never gets to the end.
+// targetForHighRTT returns the desired window size on a high-latency path:
+// eight times the data read per round trip, but at most four times the current
+// size.
+//
+// The factor is large for two reasons. A sender that waits for credit sends a
+// whole window in one burst, and credit is returned after half of it is read,
+// so the sample may cover only half of the data. TCP slow start also doubles
+// the sending rate every round trip, and the window must stay ahead of it.
+// Because data arrives in bursts, some is always queued, so the reader is
+// considered slow only if it never drains the queue.
 func (w *recvWindow) targetForHighRTT(now, rtt int64) (want int64) {
 	elapsed := max(now-w.sampleStart, rtt)
 	want = min(int64(8*float64(w.sampleBytes)*float64(rtt)/float64(elapsed)), 4*w.size)
@@ -124,7 +147,7 @@ func (w *recvWindow) targetForHighRTT(now, rtt int64) (want int64) {
 	return want
 }
 
-// release gives back what the window took from the budget, at the stream's end.
+// release returns the window's growth to the budget when the stream ends.
 func (w *recvWindow) release(c *Conn) {
 	c.opts.Budget.releaseGrowth(windowGrowth(w.size, w.initialSize))
 	w.size, w.streamEnded = min(w.size, w.initialSize), true
@@ -132,28 +155,38 @@ func (w *recvWindow) release(c *Conn) {
 
 func windowGrowth(size, base int64) int64 { return max(size-base, 0) }
 
-// Credit that a peer has been given for a stream cannot be taken back, but SETTINGS can: a smaller SETTINGS_INITIAL_WINDOW_SIZE takes the
-// difference from every stream of the connection, and their windows may become negative by it (RFC 9113, 6.9.2). So when many streams are
-// under way, each gets a smaller window ([Budget.Divide]), and a connection learns of it before the next request or answer that it
-// carries. Streams that are read on get credit as before, and notice little; of one that nobody reads, less piles up.
+// Stream credit that was granted with WINDOW_UPDATE cannot be revoked, but
+// lowering SETTINGS_INITIAL_WINDOW_SIZE subtracts the difference from every
+// stream on the connection, even if that makes a window negative (RFC 9113,
+// 6.9.2). When many streams are in flight, [Budget.ScaleWindows] lowers the
+// initial window, and each connection announces the change before its next
+// request or response. Streams that are being read receive credit as before and
+// are barely affected. Streams that are not being read buffer less data.
 
-// firstWindow is what the streams of a connection begin with. Conn.out.mu guards it.
+// initialWindowSetting tracks the SETTINGS_INITIAL_WINDOW_SIZE that the
+// connection has announced to its peer. It is guarded by Conn.out.mu.
 type initialWindowSetting struct {
-	size             int64  // by our last SETTINGS
-	awaitingAck      bool   // the peer has not acknowledged them
-	delta            int64  // … which are so much more than those before
-	firstNewStreamID uint32 // of a client's streams, those with smaller numbers have been opened by the SETTINGS before
+	size        int64 // value in the last SETTINGS sent
+	awaitingAck bool  // the peer has not acknowledged size
+	delta       int64 // size minus the previous value
+	// firstNewStreamID is, on a client, the ID of the first stream opened with
+	// the new size. Streams with lower IDs started with the previous size.
+	firstNewStreamID uint32
 }
 
-// changes tells whether a stream's window was made by the SETTINGS before.
+// affectsStream reports whether the stream with the given ID started with the
+// previous initial window, so that the pending change must be applied to it.
 func (f *initialWindowSetting) affectsStream(c *Conn, id uint32) bool {
 	return !c.isClient || id < f.firstNewStreamID
 }
 
-// leastWindow is the smallest first window: a head and a small body.
+// minInitialWindow is the smallest initial stream window, in bytes. It fits the
+// headers and a small body.
 const minInitialWindow = 2 << 10
 
-// fitWindows announces another first window, if the budget has one. Callers hold out.mu.
+// announceInitialWindow queues a SETTINGS frame if the budget calls for a
+// different initial window and no earlier change awaits acknowledgment. The
+// caller must hold out.mu.
 func (c *Conn) announceInitialWindow() {
 	o := &c.out
 	f := &o.initialWindow
@@ -170,7 +203,9 @@ func (c *Conn) announceInitialWindow() {
 	o.wakeWriter()
 }
 
-// announced is what SETTINGS add to the stream's window that the peer has not acknowledged. It may use that as soon as it has read them.
+// unackedWindowDelta returns the change to the receive window of s from
+// SETTINGS that the peer has not yet acknowledged. The peer may use that credit
+// as soon as it has read the SETTINGS.
 func (c *Conn) unackedWindowDelta(s *Stream) int64 {
 	c.out.mu.Lock()
 	defer c.out.mu.Unlock()
@@ -180,7 +215,8 @@ func (c *Conn) unackedWindowDelta(s *Stream) int64 {
 	return 0
 }
 
-// windowsFit brings the streams' windows to what the peer has just acknowledged. The reader calls it.
+// applyAckedWindow adjusts the receive windows of open streams to the initial
+// window that the peer has just acknowledged. It runs on the reader goroutine.
 func (c *Conn) applyAckedWindow() {
 	c.out.mu.Lock()
 	f := c.out.initialWindow
@@ -208,7 +244,8 @@ func (c *Conn) applyAckedWindow() {
 		w.avail += f.delta
 		w.size = max(w.size+f.delta, min(w.initialSize, minInitialWindow))
 		if !v.endStream && v.err == nil && w.size-w.avail-int64(v.data.size) >= w.size/2 {
-			credit = w.takeCredit(v.data.size) // if nothing is there to be read, nobody else would give it
+			// If the queue is empty, no later read would return this credit.
+			credit = w.takeCredit(v.data.size)
 		}
 		v.mu.Unlock()
 		if credit > 0 {

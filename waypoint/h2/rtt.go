@@ -5,45 +5,56 @@ import (
 	"time"
 )
 
-// Paths change while connections live: a pod moves to another region, a network finds a way around a fault. Windows that fit a path of a millisecond make one of 20
-// carry 3 MB a second. The shortest round trip ever says nothing of a path that has become longer, and the kernel forgets its own after five
-// minutes. So while much is read from a connection, PINGs measure. Their answers wait behind what the peer sends, and for its processor: only when
-// several in a row took much longer is it the path.
+// The round-trip time (RTT) can change during a connection's life, for example
+// when a pod moves to another region or the network routes around a fault.
+// Windows sized for an RTT of 1 ms limit a 20 ms path to 3 MB per second. The
+// minimum RTT cannot reveal an increase, and the kernel keeps its own minimum
+// for five minutes.
+//
+// A connection that receives a lot of data therefore measures the RTT with
+// PINGs. Their acknowledgments are delayed by the peer's queued data and CPU
+// load, so an increase is trusted only after several consecutive slow PINGs.
 
 const (
-	// measureEvery is how often a PING measures.
+	// rttProbeInterval is the minimum time between PINGs that measure the RTT.
 	rttProbeInterval = 250 * time.Millisecond
-	// askEvery is how often the transport is asked at most: that is a system call, and each stream wants to know whenever it gives credit.
+	// transportRTTInterval is the minimum time between queries of the
+	// transport's RTT. A query is a system call, and every stream needs the RTT
+	// whenever it returns credit.
 	transportRTTInterval = 10 * time.Millisecond
-	// muchLonger is how many times the known round trip the PINGs' have to take, and leastLonger how long at least: less than that
-	// is what load does to a path within a data centre.
+	// The RTT is considered to have increased when the recent PINGs all took at
+	// least rttIncreaseFactor times the known RTT and at least minIncreasedRTT.
+	// Load alone can cause smaller increases within a data center.
 	rttIncreaseFactor = 3
 	minIncreasedRTT   = 8 * time.Millisecond
 )
 
 var rttProbePing = [8]byte{'d', 'i', 's', 't', 'a', 'n', 'c', 'e'}
 
-// path is what a connection knows of its round trips, in ns; 0: nothing.
+// An rttEstimator holds the round-trip time measurements of a connection. All
+// times are in nanoseconds, and zero means unknown.
 type rttEstimator struct {
 	shortest         atomic.Int64
-	recentProbes     [3]atomic.Int64 // of the last PINGs that measured
-	nextProbeIndex   int             // of recent; the reader's
-	probeSentAt      atomic.Int64    // when the last of them was, since the connection began
-	probePending     atomic.Bool     // for its answer
-	noDataSinceProbe atomic.Bool     // no DATA has arrived since its acknowledgment
+	recentProbes     [3]atomic.Int64 // RTTs of the latest PING probes
+	nextProbeIndex   int             // used only by the reader goroutine
+	probeSentAt      atomic.Int64    // relative to Conn.startTime
+	probePending     atomic.Bool     // a probe awaits its acknowledgment
+	noDataSinceProbe atomic.Bool     // no DATA since the last probe's ack
 
-	transportRTT       atomic.Int64 // what that has said
-	nextTransportQuery atomic.Int64 // since the connection began
+	transportRTT       atomic.Int64 // last value reported by the transport
+	nextTransportQuery atomic.Int64 // relative to Conn.startTime
 }
 
-// measured notes a round trip; the shortest is the least disturbed by load.
+// recordSample records an RTT sample. Only the shortest sample is kept, because
+// it is the least affected by load.
 func (p *rttEstimator) recordSample(rtt time.Duration) {
 	if old := p.shortest.Load(); old == 0 || int64(rtt) < old {
 		p.shortest.Store(int64(rtt))
 	}
 }
 
-// longer returns what the last PINGs took at least if that is much more than known; else known.
+// adjustForIncrease returns the shortest of the recent PING round trips if it
+// is much longer than known. Otherwise it returns known.
 func (p *rttEstimator) adjustForIncrease(known time.Duration) time.Duration {
 	least := time.Duration(p.recentProbes[0].Load())
 	for i := range p.recentProbes {
@@ -55,17 +66,20 @@ func (p *rttEstimator) adjustForIncrease(known time.Duration) time.Duration {
 	return known
 }
 
-// RTT is the shortest round trip seen on the connection, 0 if none has been measured.
+// RTT returns the shortest round-trip time measured on the connection, or 0 if
+// none has been measured.
 func (c *Conn) RTT() time.Duration { return time.Duration(c.rttStats.shortest.Load()) }
 
-// Timed is what a transport may offer that knows how long a round trip takes now.
+// RTTReporter is an optional interface of a transport that can report its
+// current round-trip time.
 type RTTReporter interface {
-	// RoundTrip returns 0 if it is not known.
+	// RoundTrip returns the current round-trip time, or 0 if it is unknown.
 	RoundTrip() time.Duration
 }
 
-// roundTrip is how long one takes now: at least as long as the transport says, which knows only the way to the next hop. now is in ns since the
-// connection began.
+// currentRTT estimates the connection's current round-trip time. The
+// transport's value is a lower bound, because it covers only the next hop. now
+// is the time since c.startTime, in nanoseconds.
 func (c *Conn) currentRTT(now int64) time.Duration {
 	p := &c.rttStats
 	if t, ok := c.rw.(RTTReporter); ok && now >= p.nextTransportQuery.Load() {
@@ -75,12 +89,14 @@ func (c *Conn) currentRTT(now int64) time.Duration {
 	return p.adjustForIncrease(max(c.RTT(), time.Duration(p.transportRTT.Load())))
 }
 
-// measure sends a PING if one is due. It is called when a stream returns credit.
+// maybeProbeRTT sends a PING to measure the round-trip time if one is due. It
+// is called when a stream returns credit.
 //
 // gRPC servers for Go, Java and C++ by default close a connection with GOAWAY
 // "too_many_pings" if they receive more than two PINGs without sending DATA or
-// HEADERS in between. Credit is also returned for data that arrived long ago, so
-// a PING is sent only if DATA has followed the acknowledgment of the last one.
+// HEADERS in between. Credit is also returned for data that arrived long ago,
+// so a PING is sent only if DATA has followed the acknowledgment of the last
+// one.
 func (c *Conn) maybeProbeRTT() {
 	p, now := &c.rttStats, int64(time.Since(c.startTime))
 	sent := p.probeSentAt.Load()
@@ -92,19 +108,22 @@ func (c *Conn) maybeProbeRTT() {
 	c.out.queueControl(maxWindow, func(b []byte) []byte { return appendPing(b, false, rttProbePing) })
 }
 
-// dataArrived allows the next PING. See measure.
+// recordData records that a DATA frame arrived, which allows maybeProbeRTT to
+// send the next PING.
 func (p *rttEstimator) recordData() {
 	if p.noDataSinceProbe.Load() {
 		p.noDataSinceProbe.Store(false)
 	}
 }
 
-// answered takes the answer to such a PING.
+// onProbeAck records the round-trip time of the PING sent by maybeProbeRTT,
+// when its acknowledgment arrives.
 func (p *rttEstimator) onProbeAck(c *Conn) {
 	if !p.probePending.Load() {
 		return
 	}
-	p.noDataSinceProbe.Store(true) // This comes first, or measure could see neither flag.
+	// Set this flag first, or maybeProbeRTT could see neither flag set.
+	p.noDataSinceProbe.Store(true)
 	p.probePending.Store(false)
 	rtt := time.Since(c.startTime) - time.Duration(p.probeSentAt.Load())
 	p.recordSample(rtt)

@@ -10,11 +10,12 @@ import (
 	"time"
 )
 
-// far is one end of a path that takes its time and carries any amount.
+// A delayedConn is one end of a simulated network path with latency and
+// unlimited bandwidth.
 type delayedConn struct {
 	net.Conn
-	oneWayDelay *atomic.Int64 // how long one way takes now
-	reportsRTT  bool          // … which the transport tells
+	oneWayDelay *atomic.Int64 // current value, in nanoseconds
+	reportsRTT  bool          // if false, RoundTrip returns 0
 	out         chan delayedWrite
 
 	once   sync.Once
@@ -68,14 +69,16 @@ func (f *delayedConn) RoundTrip() time.Duration {
 	return 2 * time.Duration(f.oneWayDelay.Load())
 }
 
-// An upload takes few round trips, however long one is. When the path has become longer since the connection was opened, that is found out in a second or two.
+// TestUploadAdaptsToRTT verifies that an upload takes few round trips
+// regardless of the latency, and that an increase in latency on an open
+// connection is detected within a second or two.
 func TestUploadAdaptsToRTT(t *testing.T) {
 	const size = 32 << 20
 	for _, c := range []struct {
 		name          string
-		reportsRTT    bool // to the transport
+		reportsRTT    bool // the transport reports the RTT
 		from, to      time.Duration
-		maxRoundTrips int // round trips of the first upload over the longer path
+		maxRoundTrips int // allowed right after the increase
 	}{
 		{"measured by the transport", true, 20 * time.Millisecond, 200 * time.Millisecond, 20},
 		{"measured by HTTP/2", false, 20 * time.Millisecond, 200 * time.Millisecond, 30},
@@ -107,7 +110,9 @@ func TestUploadAdaptsToRTT(t *testing.T) {
 						"they have grown", n)
 				}
 				oneWayDelay.Store(int64(c.to / 2))
-				for range 2 { // a fast one may be over before enough PINGs have measured
+				// A fast upload may finish before enough PINGs have been
+				// measured, so allow two.
+				for range 2 {
 					if n := upload(); n > c.maxRoundTrips {
 						t.Errorf("%d round trips when the path had become longer", n)
 					}
@@ -117,13 +122,14 @@ func TestUploadAdaptsToRTT(t *testing.T) {
 				}
 				client.Close(nil)
 				server.Close(nil)
-				time.Sleep(time.Second) // until what is under way has come
+				time.Sleep(time.Second) // let the data in transit arrive
 			})
 		})
 	}
 }
 
-// echoLength answers when it has read everything.
+// respondAfterBody is a handler that reads the whole request body and then
+// responds with 200.
 func respondAfterBody(s *Stream) {
 	if _, err := io.Copy(io.Discard, s); err == nil {
 		_ = s.WriteHead(okResponse(), true)

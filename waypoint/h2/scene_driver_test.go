@@ -14,7 +14,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// call does what a line with "!" says.
+// runCallLine runs a "!" line of a scene, which calls a method of the
+// connection or of a stream.
 func (sc *scene) runCallLine(words []string) {
 	id, err := strconv.ParseUint(words[0], 10, 32)
 	if err != nil {
@@ -79,7 +80,7 @@ func (sc *scene) callConn(verb, arg string) (result any) {
 		c.mu.Lock()
 		c.nextID = uint32(sc.parseInt(arg))
 		c.mu.Unlock()
-	case "forget": // how streams have ended, as after hundreds of others
+	case "forget": // as if many streams had closed since
 		c.mu.Lock()
 		c.closedIDs = closedStreams{}
 		c.mu.Unlock()
@@ -95,15 +96,16 @@ func (sc *scene) callConn(verb, arg string) (result any) {
 	return result
 }
 
-// user has a stream of our side. A call that succeeds at once, and has nothing to tell, leaves no line.
+// A streamDriver performs a scene's calls on one stream of the connection under
+// test. A call that succeeds immediately and has no result produces no output.
 type streamDriver struct {
-	blockInPark             bool // in Park, until it is told to go on
+	blockInPark             bool // until the "go-on" command
 	scene                   *scene
 	id                      uint32
 	stream                  *Stream
 	commands                chan string // for a server's handler
 	bytesRead, bytesWritten atomic.Int64
-	blockedCalls            map[string]bool // calls; scene.mu guards it
+	blockedCalls            map[string]bool // guarded by scene.mu
 }
 
 func (sc *scene) newDriver(id uint32, s *Stream) *streamDriver {
@@ -115,7 +117,8 @@ func (sc *scene) newDriver(id uint32, s *Stream) *streamDriver {
 	return u
 }
 
-// user returns who has a stream. A client opens one that it does not have yet.
+// driverFor returns the driver of the stream with the given ID, and opens a new
+// stream if there is none. It returns nil if Open fails.
 func (sc *scene) driverFor(id uint32) *streamDriver {
 	sc.mu.Lock()
 	u := sc.drivers[id]
@@ -150,7 +153,8 @@ func (u *streamDriver) watchResets() {
 
 func (sc *scene) handle(s *Stream) { sc.newDriver(s.id, s).runCommands() }
 
-// obey is a server's handler.
+// runCommands is the body of a server's handler. It executes the commands sent
+// on u.commands.
 func (u *streamDriver) runCommands() {
 	for order := range u.commands {
 		switch order {
@@ -178,7 +182,8 @@ func (u *streamDriver) Park() func() {
 	}
 }
 
-// leave does what the owner of a stream has to do at last.
+// release ends the handler or, on a client, resets the stream, as the stream's
+// owner must eventually do.
 func (u *streamDriver) release() {
 	if close(u.commands); u.scene.conn.isClient {
 		u.stream.Reset(message.Cancel)
@@ -277,7 +282,8 @@ func (u *streamDriver) readHead() string {
 	return text
 }
 
-// headOf makes a head of a method or a status, "end", and fields.
+// parseHead builds headers from words, which hold a method or status followed
+// by name=value pairs and an optional "end".
 func (u *streamDriver) parseHead(words []string) (h *message.Head, end bool) {
 	h = &message.Head{Method: words[0], Authority: "a", Path: "/"}
 	if status, err := strconv.Atoi(words[0]); err == nil {
@@ -307,14 +313,15 @@ func (u *streamDriver) nextBodyBytes(n int) []byte {
 	return patternBytes(int(u.bytesWritten.Add(int64(n)))-n, n)
 }
 
-// block is one as a connection receives it.
+// nextBlock returns the next n body bytes in a chunk like those that a
+// connection receives.
 func (u *streamDriver) nextBlock(n int) message.Block {
 	c := newChunk(largeChunkSize)
 	c.w += copy(c.freeSpace(), u.nextBodyBytes(n))
 	return c
 }
 
-// otherBlock is not from a connection of this package.
+// A foreignBlock is a [message.Block] that was not allocated by this package.
 type foreignBlock struct {
 	driver *streamDriver
 	data   []byte

@@ -13,7 +13,8 @@ import (
 	"golang.org/x/net/http2/hpack"
 )
 
-// scenePeer is the other side of a scene. Its frames are written and read by golang.org/x/net.
+// A scenePeer is the remote end of a scene's connection. It writes and reads
+// frames with golang.org/x/net/http2.
 type scenePeer struct {
 	scene    *scene
 	fixture  *fixture // writes frames into staged
@@ -27,7 +28,8 @@ type scenePeer struct {
 	headerBlock []byte
 }
 
-// stagedBytes are what the peer has written, and our side cannot read yet.
+// A stagingConn collects bytes that the peer has written but that are not yet
+// readable by the connection under test.
 type stagingConn struct {
 	net.Conn
 	b []byte
@@ -46,7 +48,9 @@ func newScenePeer(sc *scene) *scenePeer {
 	return p
 }
 
-// bodyBytes are n bytes of every body, from an offset on. A prime period shows bytes that are lost, doubled or out of order.
+// patternBytes returns n bytes of the test body, starting at offset from. The
+// pattern has a prime period, which exposes lost, duplicated or reordered
+// bytes.
 func patternBytes(from, n int) []byte {
 	const period = 251
 	var one [period]byte
@@ -56,13 +60,14 @@ func patternBytes(from, n int) []byte {
 	return bytes.Repeat(one[:], n/period+1)[:n]
 }
 
-// peer does what a line with ">" says. That is a frame as in the fixtures, a shorter form of one, or
+// runPeerLine runs a ">" line of a scene. The line holds a frame in the fixture
+// syntax, a shorthand for a frame, or one of these commands:
 //
-//	stalls, reads    it takes nothing any more, or does so again
-//	ends             its side of the transport ends
-//	breaks           writing to it fails
-//	… ; but 5        the last bytes come with the next line, which may be "rest"
-//	… apart=5        so many times, each in a read of its own
+//	stalls, reads   the peer stops or resumes reading
+//	ends            the peer closes its side of the transport
+//	breaks          writes to the peer fail
+//	... ; but 5     hold back the last 5 bytes until the next line, which may be "rest"
+//	... apart=5     repeat the line 5 times, each in a separate read
 func (sc *scene) runPeerLine(words []string) {
 	if times, ok := strings.CutPrefix(words[len(words)-1], "apart="); ok {
 		for range sc.parseInt(times) {
@@ -78,7 +83,9 @@ func (sc *scene) runPeerLine(words []string) {
 		switch one := words[:n]; one[0] {
 		case "stalls":
 			sc.wire.update(func(w *memoryTransport) { w.stalled = true })
-			sc.conn.Ping() // the writer is busy with this, so that all that follows is one batch
+			// Block the writer on this PING, so that all later output forms one
+			// batch.
+			sc.conn.Ping()
 			synctest.Wait()
 		case "reads":
 			then = func(w *memoryTransport) { w.stalled = false }
@@ -123,7 +130,7 @@ func (p *scenePeer) writeFrame(words []string) {
 		headers(":status=" + kind)
 	case "DATA":
 		p.writeData(uint32(p.scene.parseInt(words[1])), p.scene.parseInt(words[2]), words[3:])
-	case "GOAWAY": // with so many bytes of debug data
+	case "GOAWAY": // the third number is the debug data size
 		words = append(words, "0")
 		_ = f.framer.WriteGoAway(uint32(p.scene.parseInt(words[1])), http2.ErrCode(p.scene.parseInt(words[2])),
 			bytes.Repeat([]byte("x"), p.scene.parseInt(words[3])))
@@ -155,7 +162,8 @@ func (p *scenePeer) writeData(id uint32, n int, more []string) {
 	}
 }
 
-// receive takes a batch of our side, which is whole frames.
+// receive records a batch of complete frames written by the connection under
+// test.
 func (p *scenePeer) receive(b []byte) {
 	b, greets := bytes.CutPrefix(b, []byte(http2.ClientPreface))
 	if greets {
@@ -209,7 +217,8 @@ func (p *scenePeer) describeFrame(frame http2.Frame) string {
 	return text
 }
 
-// fragment describes a part of a header block. A field that must never be indexed has "!" behind it.
+// describeFragment describes a header block fragment. A never-indexed header is
+// followed by "!".
 func (p *scenePeer) describeFragment(b []byte, last bool) (text string) {
 	if p.headerBlock = append(p.headerBlock, b...); !last || len(p.headerBlock) > 1000 {
 		text = fmt.Sprintf(", %d bytes", len(b))
@@ -229,7 +238,8 @@ func (p *scenePeer) describeFragment(b []byte, last bool) (text string) {
 	return text
 }
 
-// shorten writes a long run of x as the scenes do.
+// abbreviateXRun replaces a long trailing run of "x" in s with the scene
+// notation "x*N".
 func abbreviateXRun(s string) string {
 	if head := strings.TrimRight(s, "x"); len(s)-len(head) > 20 {
 		return fmt.Sprintf("%sx*%d", head, len(s)-len(head))

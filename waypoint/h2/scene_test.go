@@ -15,19 +15,23 @@ import (
 	"time"
 )
 
-// TestScenes plays testdata/scenes/*.txt. A scene is one connection in memory, on a clock that stands still unless a line moves it. After each line
-// everything comes to rest, so the text says exactly which frame goes out, which call waits, and when.
+// TestScenes runs the scripts in testdata/scenes/*.txt. A scene is one
+// in-memory connection with a fake clock that advances only when a line
+// requests it. After each line, the test waits until all goroutines are
+// blocked, so the script shows exactly which frames are sent, which calls
+// block, and when.
 //
 //	# title
-//	server …, client …   our side, and its options (scene.option)
-//	> …                  what the peer does (scene.peer); frames with ";" between them come at once
-//	! …                  a call on the connection (scene.onConn), or on a stream if its number comes first (user.call)
-//	  < …                a frame that our side sends
-//	  = …                what a call returns, or what our side's user is told
-//	  ~ …                the counters that have changed
+//	server ..., client ...   the role under test and its options (scene.applyOption)
+//	> ...     an action of the peer (scene.runPeerLine); frames separated by ";" arrive together
+//	! ...     a call on the connection (scene.callConn), or on a stream if the line starts with its ID (streamDriver.call)
+//	  < ...   a frame that the connection sends
+//	  = ...   the result of a call, or a callback
+//	  ~ ...   the counters that changed
 //
-// Bodies are given by their lengths; each byte is checked. Every scene ends with the connection closed and all counters back at zero.
-// With -update the lines that are indented are written anew.
+// Bodies are specified by length, and every byte is checked. Every scene must
+// end with the connection closed and all counters at zero. With -update, the
+// indented lines are rewritten.
 func TestScenes(t *testing.T) {
 	files, err := filepath.Glob("testdata/scenes/*.txt")
 	if err != nil || len(files) == 0 {
@@ -56,7 +60,8 @@ func TestScenes(t *testing.T) {
 	}
 }
 
-// playScene returns the scene with the lines that came out.
+// runScene runs the scene in text and returns it with the expected output
+// replaced by the actual output.
 func runScene(t *testing.T, text string) string {
 	var out []string
 	var sc *scene
@@ -94,18 +99,18 @@ type scene struct {
 	wire             *memoryTransport
 	remote           *scenePeer
 	budget           *Budget
-	otherQueuedBytes int64 // bytes that other connections have in the budget's queues
+	otherQueuedBytes int64 // budget used by other connections
 
-	skipHandshake, skipServe bool // the peer has said nothing; Serve has not been called
+	skipHandshake, skipServe bool // the "raw" and "unserved" options
 
 	mu        sync.Mutex
-	lineStart time.Time // the line
+	lineStart time.Time // when the current script line began
 	output    []outputLine
 	drivers   map[uint32]*streamDriver
 	counters  map[string]int64
 }
 
-// remark is a line that comes out.
+// An outputLine is one line of a scene's actual output.
 type outputLine struct {
 	after  time.Duration
 	stream uint32
@@ -141,7 +146,7 @@ func newScene(t *testing.T, words []string) *scene {
 			sc.runPeerLine([]string{"PREFACE"})
 		}
 		sc.runPeerLine([]string{"SETTINGS", ";", "ACK"})
-		sc.outcome() // away with the greeting
+		sc.outcome() // discard the handshake output
 	}
 	return sc
 }
@@ -211,7 +216,8 @@ func (sc *scene) recordf(stream uint32, format string, args ...any) {
 	})
 }
 
-// outcome returns what has come of a line. What runs side by side is put into an order: frames by stream, those of the connection last.
+// outcome returns the output produced by the last script line. It sorts
+// concurrent events by stream, with connection-level frames last.
 func (sc *scene) outcome() (lines []string) {
 	synctest.Wait()
 	sc.mu.Lock()
@@ -264,7 +270,7 @@ func (sc *scene) changedCounters() (changed string) {
 	return changed
 }
 
-// finish ends the connection, and sees that nothing of it is left.
+// finish closes the connection and verifies that it leaked nothing.
 func (sc *scene) finish() {
 	sc.conn.Close(nil)
 	synctest.Wait()
@@ -297,7 +303,7 @@ func (sc *scene) finish() {
 	}
 	sc.wire.update(func(w *memoryTransport) {
 		if s := sc.conn.Stats(); !w.closed || s.BytesRead != w.bytesRead && !w.supportsHalfClose ||
-			s.BytesWritten != w.bytesWritten { // what is thrown away after the end does not count
+			s.BytesWritten != w.bytesWritten { // bytes discarded by linger are not counted
 			sc.t.Errorf("closed %v, %d bytes read, %d written; the connection says %+v", w.closed, w.bytesRead,
 				w.bytesWritten, s)
 		}

@@ -8,10 +8,10 @@ import (
 	"time"
 )
 
-// memoryWire is the transport of a scene.
+// A memoryTransport is the in-memory transport of a scene.
 type memoryTransport struct {
-	onWrite                 func([]byte) // what is written
-	onClose                 func(string) // how it ends
+	onWrite                 func([]byte) // receives the written bytes
+	onClose                 func(string) // receives "closed" or "half-closed"
 	bulk, supportsHalfClose bool
 
 	mu                      sync.Mutex
@@ -19,11 +19,11 @@ type memoryTransport struct {
 	rtt                     time.Duration
 	in                      []byte
 	inErr, outErr           error
-	stalled                 bool // the peer takes nothing
+	stalled                 bool // the peer is not reading
 	closed                  bool
-	lastReadSize            int // of the last Read
+	lastReadSize            int // buffer size of the last Read
 	bytesRead, bytesWritten int64
-	lastWriteSizes          []int // of the last WriteBuffers
+	lastWriteSizes          []int // slice sizes of the last WriteBuffers
 }
 
 var errWireBroken = errors.New("the wire is broken")

@@ -1,43 +1,66 @@
 package h2
 
-// Most receivers give connection credit back for what their application has read, not for what has come: ztunnel does, and so do Envoy
-// and Go. With ztunnel's windows, 4 MiB for a stream and 16 MiB for the connection, four downloads that nobody reads would use up
-// the connection's window, and all tunnels beside them would stand still until somebody reads. So the more of that window is in use, the less
-// may a stream have under way, and a stalled one delays nobody.
+// This file divides a connection's send window among its streams.
 //
-// What is under way is not known exactly. Receivers give a stream credit only when a third (h2 of Rust, which ztunnel uses) or half of its window
-// has been read: a tunnel with small answers gets none for thousands of requests. Their clients' own words tell such tunnels from stalled
-// ones, since who asks again has had the answer; see turn.
+// Most receivers, including ztunnel, Envoy and Go, return connection credit
+// when the application reads data, not when the data arrives. With ztunnel's
+// windows (4 MiB per stream, 16 MiB per connection), four unread downloads
+// would use up the connection window and block all other tunnels. Therefore,
+// the more of the connection window is in use, the less data each stream may
+// have in flight, and a stalled stream does not delay the others.
+//
+// The amount in flight is not known exactly. Receivers return stream credit
+// only after a third (Rust's h2, which ztunnel uses) or half of the window has
+// been read, so a tunnel with small responses gets no credit for thousands of
+// requests. Such a tunnel is distinguished from a stalled one by the data that
+// its client sends, because a client that sends another request has read the
+// previous response. See inferPeerReads.
 
-// share is how the sending window of a connection is divided. Conn.out.mu guards it. While more of the window is left than
+// A windowShare holds the thresholds by which a connection's send window is
+// divided among streams. It is guarded by Conn.out.mu. The limit for a stream
+// depends on the highest mark that the remaining window exceeds:
 //
-//	reserve  a half, or an eighth       a stream takes what there is; beside others, and before it has ever had credit, half of its own window
-//	last     a sixth                    it has no more under way than it leaves above this line
-//	least    a thirty-second            … no more than a page
-//	strict   a quarter of that          … no more than a small message
-//	0                                   the same, and what it has no credit for counts as under way whatever the peer has said
+//	mark         part of window    limit for one stream
+//	reserveMark  1/2, or 1/8       none; but half its own window if other streams
+//	                               are busy and it has never received credit
+//	fairMark     1/6               in flight: no more than it leaves above the mark
+//	pageMark     1/32              in flight: pageQuota
+//	strictMark   1/4 of pageMark   in flight: smallQuota
+//	0                              smallQuota, counting all uncredited bytes as
+//	                               in flight even if the peer has read them
 //
-// So ten stalled streams leave more than 2 of ztunnel's 16 MiB, and any number of them something for small messages.
+// As a result, ten stalled streams leave more than 2 MiB of ztunnel's 16 MiB,
+// and any number of them leave enough for small messages.
 type windowShare struct {
-	maxConnWindow                               int64 // the largest window so far: what the peer lets us have under way
+	maxConnWindow                               int64 // largest connection window seen
 	reserveMark, fairMark, pageMark, strictMark int64
 	pageQuota, smallQuota                       int64
-	maxGrant                                    int64 // the most credit that a stream has got at once: so much may have been read without our knowing
-	waiters                                     int   // streams that wait because the others' part is all that is left
+	// maxGrant is the largest credit that any stream has received in one
+	// WINDOW_UPDATE. The peer may have read this much without returning credit
+	// yet.
+	maxGrant int64
+	waiters  int // streams that have used up their share
 }
 
-// growingWindow is more than a window whose receiver may still be finding the size of: Go's own server begins with so much, and leaves it there.
+// smallConnWindowLimit is the connection window size below which the receiver
+// may still be tuning its window. Go's own server starts at this size and never
+// changes it.
 const smallConnWindowLimit = 1 << 20
 
 const (
 	minSmallQuota = 1 << 10
-	minPageMark   = 256 << 10 // for a hundred streams, which is what both sides usually allow
+	minPageMark   = 256 << 10 // for the usual limit of 100 streams
 )
 
-// grown notes how large the connection's window is. The first half is a little more than that, since receivers give credit for the connection,
-// too, when half of it has been read (nghttp2, Netty) or a little more (Jetty, Kestrel), and a stream alone has to get so far. Of a small window an eighth
-// is kept back: gRPC's clients in Go, Java and C++ begin with 64 KiB and enlarge it when two thirds have been used in a round trip. With half of it
-// kept back it would stay small.
+// updateMarks recomputes the marks and quotas if window is the largest
+// connection window seen so far.
+//
+// A single stream may use slightly more than half of the window, because
+// receivers return connection credit only after reading half of it (nghttp2,
+// Netty) or slightly more (Jetty, Kestrel). Only an eighth of a small window is
+// reserved. gRPC clients for Go, Java and C++ start with 64 KiB and enlarge the
+// window when two thirds of it are used in one round trip, so reserving half
+// would keep it small.
 func (h *windowShare) updateMarks(window int64) {
 	if window <= h.maxConnWindow {
 		return
@@ -53,16 +76,18 @@ func (h *windowShare) updateMarks(window int64) {
 	h.smallQuota = max(h.pageMark/100, minSmallQuota)
 }
 
-// allowance is how many bytes the stream may take from the connection's window; 0 or less: none now. Callers hold out.mu.
+// sendAllowance returns the number of bytes of the connection's send window
+// that s may use now. A result of zero or less means that s must wait. The
+// caller must hold out.mu.
 func (s *Stream) sendAllowance() int64 {
 	w, h, left := &s.send, &s.conn.out.share, s.conn.out.window
-	sent := w.peakWindow - w.window // and without credit so far
+	sent := w.peakWindow - w.window // sent but not yet credited
 	limit := left
 	if others := h.maxConnWindow - left - sent; !w.creditReceived && others > h.maxConnWindow/8 {
 		limit = w.peakWindow/2 + minSmallQuota - sent
 	}
 	if free := min(left-h.reserveMark, limit); free >= maxSendDataSize {
-		return free // more than a frame takes
+		return free // enough for a full frame
 	}
 	inFlight := sent - w.peerReadBytes
 	return max(
@@ -73,11 +98,16 @@ func (s *Stream) sendAllowance() int64 {
 		min(left, h.smallQuota-sent))
 }
 
-// turn notes what the peer has certainly read when this side speaks on the stream. Callers hold out.mu.
+// inferPeerReads updates the estimate of how much of the stream's uncredited
+// data the peer has read. It is called before each write. The caller must hold
+// out.mu.
 //
-// In a conversation each word of the peer shows that it has read what was said before. Since a word may have crossed with our last one, it counts
-// only for what had been sent when the word before it was answered. And since a peer may go on asking without reading, no more is believed
-// than what an honest one may have read without giving credit.
+// In a request-response exchange, new data from the peer shows that it has read
+// the earlier responses. That data may have crossed the latest response in
+// transit, so it confirms only the bytes sent before that response began. A
+// peer could also keep sending requests without reading, so the estimate is
+// capped at the amount that a well-behaved peer may read without returning
+// credit.
 func (s *Stream) inferPeerReads() {
 	w, h := &s.send, &s.conn.out.share
 	frames := s.dataFramesReceived.Load()
@@ -89,10 +119,11 @@ func (s *Stream) inferPeerReads() {
 	w.sentBeforeReply = w.peakWindow - w.window
 }
 
-// open sets the window that a stream begins with.
+// initWindow sets the stream's initial send window.
 func (w *sendState) initWindow(window int64) { w.window, w.peakWindow = window, window }
 
-// grant takes the peer's credit for the stream. Callers hold out.mu.
+// addSendCredit adds n bytes from the peer's WINDOW_UPDATE to the stream's send
+// window and wakes its writer. The caller must hold out.mu.
 func (s *Stream) addSendCredit(n int64) {
 	w, h := &s.send, &s.conn.out.share
 	w.window += n
@@ -103,7 +134,9 @@ func (s *Stream) addSendCredit(n int64) {
 	w.creditCond.Signal()
 }
 
-// awaitShare waits until the peer has given credit, to the stream or to the connection. Callers hold out.mu.
+// waitForShare blocks a stream that has used up its share of the connection
+// window until the peer returns stream or connection credit. The caller must
+// hold out.mu.
 func (s *Stream) waitForShare() {
 	o := &s.conn.out
 	o.wakeNextWaiter()
@@ -112,7 +145,8 @@ func (s *Stream) waitForShare() {
 	o.share.waiters--
 }
 
-// shareAgain wakes the streams that had more than their share. Callers hold out.mu, and the connection's window has opened.
+// wakeShareWaiters wakes the streams blocked in waitForShare after the
+// connection's send window has increased. The caller must hold out.mu.
 func (c *Conn) wakeShareWaiters() {
 	if c.out.share.waiters == 0 {
 		return

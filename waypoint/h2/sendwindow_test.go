@@ -17,7 +17,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// frugal is a client that gives credit only for what it is told to have read, neither to streams nor to the connection.
+// A manualCreditClient is a client that returns stream and connection credit
+// only when the test does so explicitly.
 type manualCreditClient struct {
 	t                *testing.T
 	server           *Conn
@@ -25,13 +26,15 @@ type manualCreditClient struct {
 	block            bytes.Buffer
 	enc              *hpack.Encoder
 	nextID           uint32
-	data             chan *http2.DataFrame // of the streams from watched on
+	data             chan *http2.DataFrame // frames of streams from firstWatchedID
 	firstWatchedID   atomic.Uint32
-	firstStreamBytes atomic.Int64 // bytes of the first stream
+	firstStreamBytes atomic.Int64 // received on stream 1
 }
 
-// newFrugal connects to a server that answers with as many bytes as the path says; "/endless": it never ends; "/talk/…": it answers with
-// so many whenever the client says something.
+// newManualCreditClient starts a server and connects to it with the given
+// stream and connection windows. The server responds to "/N" with N bytes and
+// to "/endless" with an infinite body. For "/talk/N", it sends N bytes for each
+// byte that the client sends.
 func newManualCreditClient(t *testing.T, stream, connection uint32) *manualCreditClient {
 	t.Helper()
 	ready := make(chan *Conn, 1)
@@ -59,7 +62,7 @@ func newManualCreditClient(t *testing.T, stream, connection uint32) *manualCredi
 					return
 				}
 			}
-			_ = s.CloseWrite(nil) // what fails the client sees
+			_ = s.CloseWrite(nil) // the client detects a failure
 		})
 		ready <- c
 		_ = c.Serve()
@@ -116,7 +119,8 @@ func (c *manualCreditClient) sendRequest(path string) uint32 {
 	return id
 }
 
-// stall begins n downloads that nobody reads.
+// startStalledDownloads starts n downloads that are never read, and waits until
+// all of them are blocked.
 func (c *manualCreditClient) startStalledDownloads(n int) {
 	c.t.Helper()
 	for range n {
@@ -126,7 +130,7 @@ func (c *manualCreditClient) startStalledDownloads(n int) {
 	c.firstWatchedID.Store(c.nextID)
 }
 
-// frame waits for the next one of a stream that is not stalled.
+// nextDataFrame waits for the next DATA frame on a stream that is not stalled.
 func (c *manualCreditClient) nextDataFrame(description string) *http2.DataFrame {
 	c.t.Helper()
 	select {
@@ -140,8 +144,10 @@ func (c *manualCreditClient) nextDataFrame(description string) *http2.DataFrame 
 	return nil
 }
 
-// A client gives no credit for downloads that its application does not read, neither to the streams nor to the connection, as ztunnel.
-// However many of them there are, answers that are not large come through beside them; and each download goes on when it is read.
+// TestStalledStreamsLeaveRoom uses a client that, like ztunnel, returns no
+// stream or connection credit for downloads that its application does not read.
+// It verifies that small responses still get through however many downloads are
+// stalled, and that a download resumes when it is read.
 func TestStalledStreamsLeaveRoom(t *testing.T) {
 	const stalled, response = 90, 2000
 	for _, windows := range []struct {
@@ -158,10 +164,10 @@ func TestStalledStreamsLeaveRoom(t *testing.T) {
 				c.sendRequest(fmt.Sprint("/", response))
 				for !c.nextDataFrame(fmt.Sprintf("the end of answer %d", i)).StreamEnded() {
 				}
-				c.must(c.fr.WriteWindowUpdate(0, response)) // it is read
+				c.must(c.fr.WriteWindowUpdate(0, response)) // the response was read
 			}
 			was := c.firstStreamBytes.Load()
-			c.must(c.fr.WriteWindowUpdate(0, uint32(was))) // all that has come is read
+			c.must(c.fr.WriteWindowUpdate(0, uint32(was))) // the first download was read
 			c.must(c.fr.WriteWindowUpdate(1, uint32(was)))
 			testutil.WaitFor(t, "the download that is read goes on", func() bool {
 				return c.firstStreamBytes.Load() > was
@@ -170,15 +176,17 @@ func TestStalledStreamsLeaveRoom(t *testing.T) {
 	}
 }
 
-// reading is how an application's bytes are given credit for: when half as much has been read as the server may still send, on a stream and on
-// the connection. That is what Rust's h2 does, and so ztunnel.
+// An autoCreditClient returns credit as Rust's h2, and therefore ztunnel, does.
+// It sends a WINDOW_UPDATE for a stream or the connection once it has read half
+// as much as the server may still send.
 type autoCreditClient struct {
 	*manualCreditClient
-	windowLeft, uncredited map[uint32]int // by stream; 0: the connection
+	windowLeft, uncredited map[uint32]int // by stream ID; 0 is the connection
 	unreadStreams          map[uint32]bool
 }
 
-// reads begins to read; stalled streams have taken their part already.
+// startReading returns a client that returns credit for new streams. The
+// stalled streams must already have used their part of the connection window.
 func (c *manualCreditClient) startReading(stream uint32) *autoCreditClient {
 	r := &autoCreditClient{
 		manualCreditClient: c, windowLeft: map[uint32]int{0: int(connSendWindow(c.server))},
@@ -206,7 +214,6 @@ func (r *autoCreditClient) nextDataFrame(description string) *http2.DataFrame {
 	return f
 }
 
-// Beside two downloads that stand still another one goes on to its end.
 func TestDownloadCompletesDespiteStalledStreams(t *testing.T) {
 	const stream, connection, size = 4 << 20, 16 << 20, 32 << 20
 	c := newManualCreditClient(t, stream, connection)
@@ -218,8 +225,10 @@ func TestDownloadCompletesDespiteStalledStreams(t *testing.T) {
 	}
 }
 
-// Conversations go on beside downloads that stand still, although the client has read more than a megabyte of answers before it gives a stream
-// credit. Whoever goes on asking without reading the answers counts among those that stand still.
+// TestRequestsContinueDespiteStalledStreams verifies that request-response
+// tunnels keep working alongside stalled downloads, although their client reads
+// more than a megabyte before it returns stream credit. A client that keeps
+// sending requests without reading the responses is treated as stalled.
 func TestRequestsContinueDespiteStalledStreams(t *testing.T) {
 	const stream, connection, clients = 4 << 20, 16 << 20, 2
 	each := 1_600_000
@@ -237,7 +246,8 @@ func TestRequestsContinueDespiteStalledStreams(t *testing.T) {
 				})
 				c.startStalledDownloads(of.stalled)
 				r := c.startReading(stream)
-				left, got := map[uint32]int{}, map[uint32]int{} // answers, bytes of the one that is coming
+				// Responses left; bytes of the current one.
+				left, got := map[uint32]int{}, map[uint32]int{}
 				sendByte := func(id uint32) { c.must(c.fr.WriteData(id, false, []byte("?"))) }
 				for range of.nonReading {
 					id := c.sendRequest(fmt.Sprint("/talk/", of.response))
@@ -275,7 +285,8 @@ func connSendWindow(c *Conn) int64 {
 	return c.out.window
 }
 
-// standing is how many streams wait for credit.
+// countBlockedStreams returns the number of streams on c that are waiting for
+// send credit.
 func countBlockedStreams(c *Conn) int {
 	c.out.mu.Lock()
 	defer c.out.mu.Unlock()

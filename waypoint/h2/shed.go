@@ -2,8 +2,9 @@ package h2
 
 import "github.com/gowaypoint/gowaypoint/waypoint/message"
 
-// AtWork counts a server's streams that have something to do, and those of them whose peer has taken nothing of what there is for it since
-// the last call.
+// BusyStreams returns the number of a server's streams that are not idle, and
+// how many of them are stalled. A stream is stalled if it has data to send but
+// its peer has accepted none since the previous call.
 func (c *Conn) BusyStreams() (streams, stalled int) {
 	c.forEachBusyStream(func(_ *Stream, slow bool) {
 		if streams++; slow {
@@ -13,8 +14,10 @@ func (c *Conn) BusyStreams() (streams, stalled int) {
 	return streams, stalled
 }
 
-// GiveUpOne resets a stream that has something to do, and tells whether there was one. One that AtWork has found stalled goes first, the
-// oldest of them; else the youngest, which has waited for the shortest time.
+// ShedStream resets one busy stream with ENHANCE_YOUR_CALM and reports whether
+// there was one. It chooses the oldest stream that has been stalled since the
+// last call to [Conn.BusyStreams]. If none is stalled, it chooses the newest
+// stream, which has waited for the shortest time.
 func (c *Conn) ShedStream() bool {
 	var victim *Stream
 	victimStalled := false
@@ -52,7 +55,8 @@ func (c *Conn) forEachBusyStream(do func(s *Stream, stalled bool)) {
 	}
 }
 
-// lastFrame says which frame a stream has sent last.
+// A framePosition identifies a frame by its output buffer and offset. It is
+// used to detect whether a stream has sent a frame since the last check.
 type framePosition struct {
 	generation uint64
 	offset     int32

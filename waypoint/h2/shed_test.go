@@ -5,11 +5,12 @@ import (
 	"testing"
 )
 
-// When memory is short, one stream after the other is given up: the oldest of those whose peer takes nothing, and else the youngest.
+// TestShedStreamOrder verifies that ShedStream resets stalled streams first,
+// oldest first, and then the remaining streams, newest first.
 func TestShedStreamOrder(t *testing.T) {
 	const head = " :method=POST :scheme=http :authority=a :path="
 	for _, c := range []struct {
-		streams [3]string // by their numbers 1, 3 and 5
+		streams [3]string // paths of streams 1, 3 and 5
 		stalled int
 		order   string
 	}{
@@ -18,13 +19,13 @@ func TestShedStreamOrder(t *testing.T) {
 		{[3]string{"/echo", "/wait", "/echo"}, 2, "1 5 3"},
 	} {
 		f := newFixture(t, "", "server", "")
-		f.runLine("> SETTINGS 4=5") // and no credit ever
+		f.runLine("> SETTINGS 4=5") // a 5-byte window, never replenished
 		for i, path := range c.streams {
 			id := string(rune('1' + 2*i))
 			f.runLine("> HEADERS " + id + head + path)
 			f.runLine("> DATA " + id + " 0123456789")
 		}
-		f.outcome() // all that can be sent has been
+		f.outcome() // wait until sending has stalled
 		f.conn.BusyStreams()
 		if n, stalled := f.conn.BusyStreams(); n != 3 || stalled != c.stalled {
 			t.Errorf("%v: %d streams, %d of them stalled", c.streams, n, stalled)

@@ -14,9 +14,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A client that has opened as many streams as a connection carries is told so in two steps: those that were on their way when it
-// learnt of it are served like the others, later ones it has been told not to send. As Rust's h2 does, this one answers the PING behind the
-// first GOAWAY before it sends what was waiting.
+// TestMaxStreamsDrainsConnection verifies that a server sends two GOAWAY frames
+// when the client reaches Options.MaxStreams, and serves the streams that
+// arrive between them. Like Rust's h2, the test client acknowledges the PING
+// after the first GOAWAY before it sends a queued request.
 func TestMaxStreamsDrainsConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ended := make(chan error, 1)
@@ -24,10 +25,10 @@ func TestMaxStreamsDrainsConnection(t *testing.T) {
 		defer func() { _ = theirs.Close() }()
 		go func() {
 			ended <- NewServer(nc, Options{MaxStreams: 3}, func(s *Stream) {
-				_ = s.WriteHead(okResponse(), true) // what fails the client sees
+				_ = s.WriteHead(okResponse(), true) // the client detects a failure
 			}).Serve()
 		}()
-		_, _ = io.WriteString(theirs, http2.ClientPreface) // what fails shows in the first request
+		_, _ = io.WriteString(theirs, http2.ClientPreface) // a failure shows in the first request
 		fr := http2.NewFramer(theirs, theirs)
 		_ = fr.WriteSettings()
 		next := uint32(1)
@@ -67,7 +68,7 @@ func TestMaxStreamsDrainsConnection(t *testing.T) {
 		if first != maxStreamID || ping == nil {
 			t.Fatalf("the first GOAWAY names stream %d, want the highest number and a PING behind it", first)
 		}
-		sendRequest() // it was on its way
+		sendRequest() // crossed the GOAWAY in transit
 		if err := fr.WritePing(true, *ping); err != nil {
 			t.Fatal(err)
 		}
@@ -76,7 +77,7 @@ func TestMaxStreamsDrainsConnection(t *testing.T) {
 		if last, _ := readGoAway(); last != 9 {
 			t.Errorf("the second GOAWAY names stream %d, want 9", last)
 		}
-		for { // the last answer may come behind it
+		for { // the last response may follow the GOAWAY
 			f, err := fr.ReadFrame()
 			if err != nil {
 				break
@@ -111,7 +112,8 @@ func getRequestHeaderBlock(t *testing.T) []byte {
 	return b
 }
 
-// A stream that a client has opened before its connection's time was over is not lost, although its head goes out afterwards.
+// TestStreamOpenedBeforeShutdownCompletes verifies that a client stream opened
+// before Shutdown works even if its headers are written afterward.
 func TestStreamOpenedBeforeShutdownCompletes(t *testing.T) {
 	_, client := newConnPair(t, Options{}, Options{}, echoHandler)
 	s, err := client.Open()
@@ -136,7 +138,9 @@ func TestStreamOpenedBeforeShutdownCompletes(t *testing.T) {
 	}
 }
 
-// Of one that was opened before its connection ended nothing is sent, and the error says so: another connection may be tried.
+// TestStreamOpenedBeforeCloseIsRetriable verifies that a stream whose
+// connection closes before the headers are written fails with an error that
+// allows a retry on another connection.
 func TestStreamOpenedBeforeCloseIsRetriable(t *testing.T) {
 	_, client := newConnPair(t, Options{}, Options{}, echoHandler)
 	s, err := client.Open()

@@ -10,24 +10,30 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// Stream is one exchange on a connection; it implements [message.Stream], which says what its methods do.
+// A Stream is one request-response exchange on a connection. It implements
+// [message.Stream], which documents its methods.
 //
-// On a server it belongs to the handler and must not be used after the handler has returned: what is not finished then is
-// reset. On a client, whoever opened it reads it to its end or calls Reset; nothing else gives it back.
+// On a server, the stream belongs to the handler and must not be used after the
+// handler returns. An unfinished stream is reset at that point. On a client,
+// the caller of [Conn.Open] must read the stream to its end or call Reset to
+// release it.
 //
-// Small fields stand together, so that all fit into 512 bytes: each request of HTTP/2 allocates two streams, and each idle tunnel keeps one.
+// Small fields are grouped so that the struct fits in 512 bytes, because each
+// proxied HTTP/2 request allocates two streams and each idle tunnel keeps one.
 type Stream struct {
 	conn *Conn
-	id   uint32 // a client's is 0 until the request head is written
+	id   uint32 // on a client, 0 until headers are sent
 
 	closeFlags atomic.Uint32 // closedRecv, closedSend, closedReset
 
-	dataFramesReceived atomic.Uint32 // DATA frames that have come, by which this side knows that the peer has said something; it may wrap
+	// dataFramesReceived counts non-empty DATA frames, so that the sending side
+	// can detect new data from the peer. It may wrap around.
+	dataFramesReceived atomic.Uint32
 
-	// Fixed once the request head is known.
-	isHead            bool // a client's HEAD: the response has no body
-	isConnect         bool // CONNECT: after 2xx the stream is a tunnel
-	isExtendedConnect bool // extended CONNECT
+	// These flags do not change once the request headers are known.
+	isHead            bool // client only; the response has no body
+	isConnect         bool // becomes a tunnel after a 2xx response
+	isExtendedConnect bool // RFC 8441
 
 	note any // see SetNote
 
@@ -37,50 +43,54 @@ type Stream struct {
 
 const (
 	closedRecv  = 1 << iota // the peer sent END_STREAM
-	closedSend              // this side did
-	closedReset             // given up
+	closedSend              // the local side sent END_STREAM
+	closedReset             // the stream was reset
 	closedBoth  = closedRecv | closedSend
 )
 
-// recvState is the receiving side.
+// recvState holds the receiving side of a stream.
 type recvState struct {
 	mu    sync.Mutex
 	ready sync.Cond
 
-	head        *message.Head           // what ReadHead will give
-	queuedHeads []queuedHead            // after head
-	limitErr    *message.MalformedError // a server's: ReadHead gives it with the head, which is not whole
+	head        *message.Head // returned by the next ReadHead
+	queuedHeads []queuedHead  // returned after head
+	// limitErr is set on a server if the request headers exceeded a limit.
+	// ReadHead returns it together with the incomplete headers.
+	limitErr *message.MalformedError
 
 	data    chunkQueue
-	trailer header.Fields // empty: none
+	trailer header.Fields // empty if there are no trailers
 	err     *message.ResetError
 
 	onReset         func(*message.ResetError)
-	unreportedReset *message.ResetError // given up before OnReset was called
-	callbackDone    chan struct{}       // closed when onReset, which has been called, has returned; nil: it has not been called
+	unreportedReset *message.ResetError // occurred before OnReset was called
+	// callbackDone is closed when the onReset callback returns. It is nil if
+	// the callback has not been called.
+	callbackDone chan struct{}
 
 	window    recvWindow
-	heldBytes int64 // of the budget, for a long head or trailers
+	heldBytes int64 // budget for large headers or trailers
 
 	park   parkState
 	parked atomic.Bool // park.resume is set
 
-	headEndsStream  bool // nothing follows head
-	responseStarted bool // a client's: a head has come
-	endStream       bool // END_STREAM came; with data before it
-	readClosed      bool // this side does not want to read any more
-	writeStillOpen  bool // … and goes on writing: StopReading
+	headEndsStream  bool // no body follows head
+	responseStarted bool // client only; headers have arrived
+	endStream       bool // received; data may still be queued
+	readClosed      bool // the local side has stopped reading
+	writeStillOpen  bool // readClosed, but Close was not called
 
-	// Of the connection's reader only.
-	needsHandler       bool // a server's: the handler has not been started
-	wakePending        bool // in Conn.touched
-	finalHeadersSeen   bool // the final head has come
-	isTunnel           bool // nothing but DATA may come
-	bodiless           bool // a client's: the answer is one to HEAD, 204 or 304
+	// Only the connection's reader goroutine uses the remaining fields.
+	needsHandler       bool // server only; handler not started yet
+	wakePending        bool // listed in reader.streamsToWake
+	finalHeadersSeen   bool // non-1xx headers have arrived
+	isTunnel           bool // only DATA frames are allowed
+	bodiless           bool // a 204, a 304 or a response to HEAD
 	informationalCount uint16
 	pendingChunk       *chunk
-	contentLength      int64 // content-length; -1: unknown
-	bodyBytes          int64 // bytes that came
+	contentLength      int64 // -1 if unknown
+	bodyBytes          int64 // received so far
 }
 
 type queuedHead struct {
@@ -88,32 +98,43 @@ type queuedHead struct {
 	endStream bool
 }
 
-// sendState is the sending side; Conn.out.mu guards it.
+// sendState holds the sending side of a stream. It is guarded by Conn.out.mu.
 type sendState struct {
-	window          int64
-	peakWindow      int64  // the largest window: most - window bytes have been sent, and the peer has given no credit for them
-	peerReadBytes   int64  // of these, what the peer has read all the same; see turn
-	sentBeforeReply int64  // … what had been sent when this side last began to answer
-	framesAtReply   uint32 // Stream.heard at that time
-	creditReceived  bool   // the peer has given credit once
+	window int64
+	// peakWindow is the largest send window so far. peakWindow - window is the
+	// number of bytes that have been sent but not yet credited.
+	peakWindow int64
+	// peerReadBytes is the number of uncredited bytes that the peer is assumed
+	// to have read. See inferPeerReads.
+	peerReadBytes int64
+	// sentBeforeReply is the number of uncredited bytes that had been sent when
+	// the latest reply to the peer began.
+	sentBeforeReply int64
+	// framesAtReply is the value of Stream.dataFramesReceived when the latest
+	// reply began.
+	framesAtReply  uint32
+	creditReceived bool // at least one WINDOW_UPDATE arrived
 
-	headersSent         bool // the (final) head was written
-	sentData            bool // at least one byte of the body was written
-	endStreamSent       bool
-	waitingForRoom      bool // waits in output.space or output.heads
-	dataBlocked         bool // with data, for the peer to take what came before it
-	frameQueued         bool
-	lastFrameOffset     int32 // where the last frame begins, if lastGen is output.gen
+	headersSent    bool // excludes 1xx responses
+	sentData       bool // at least one byte of the body was written
+	endStreamSent  bool
+	waitingForRoom bool // on output.dataCond or headersCond
+	dataBlocked    bool // a write waits for the peer to read
+	frameQueued    bool
+	// lastFrameOffset is the offset of the stream's last frame in output.buf.
+	// It is valid only if lastFrameGeneration equals output.bufGeneration.
+	lastFrameOffset     int32
 	lastFrameGeneration uint64
-	frameAtLastCheck    framePosition // when AtWork last looked
+	frameAtLastCheck    framePosition // last frame seen by BusyStreams
 
-	creditCond sync.Cond // the stream's window opened
+	creditCond sync.Cond // signals new send credit
 	err        *message.ResetError
 }
 
 var _ message.Stream = (*Stream)(nil)
 
-// heads are reused: the memory of a head that the caller hands to ReadHead goes to a later message.
+// headPool recycles message.Head values. The memory of the Head that a caller
+// passes to ReadHead is reused for a later message.
 var headPool = sync.Pool{New: func() any { return new(message.Head) }}
 
 func newStream(c *Conn, id uint32) *Stream {
@@ -124,13 +145,15 @@ func newStream(c *Conn, id uint32) *Stream {
 	return s
 }
 
-// Conn is the connection that carries the stream.
+// Conn returns the connection that carries the stream.
 func (s *Stream) Conn() *Conn { return s.conn }
 
-// SetNote keeps something for whoever has the tunnel that the stream becomes: its Note returns it. It is set before anybody else has the tunnel.
+// SetNote attaches v to the stream, so that the user of its tunnel can retrieve
+// it with the tunnel's Note method. SetNote must be called before the tunnel is
+// shared with another goroutine.
 func (s *Stream) SetNote(v any) { s.note = v }
 
-// Version is always HTTP/2.
+// Version returns [message.HTTP2].
 func (s *Stream) Version() message.Version { return message.HTTP2 }
 
 // ReadHead implements [message.Stream].
@@ -181,7 +204,9 @@ func (s *Stream) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// took gives the peer credit for n bytes that have been read. Callers hold recv.mu, which it gives back.
+// returnCreditAndUnlock accounts for n bytes that were read, and sends a
+// WINDOW_UPDATE if enough credit has accumulated. The caller must hold
+// s.recv.mu, which this method unlocks.
 func (s *Stream) returnCreditAndUnlock(n int) {
 	r := &s.recv
 	credit := uint32(0)
@@ -207,14 +232,16 @@ func (s *Stream) ReadBlock(limit int64) (message.Block, error) {
 	b := r.data.popChunk(limit)
 	if b == nil {
 		r.mu.Unlock()
-		return nil, nil //nolint:nilnil // as the interface says
+		return nil, nil //nolint:nilnil // specified by message.BlockReader
 	}
 	s.returnCreditAndUnlock(b.len())
 	return b, nil
 }
 
-// Await waits until Read would not block, so that whoever waits for a peer need not hold a buffer meanwhile.
-// It returns what Read would return: nil if there are bytes, io.EOF, or *message.ResetError.
+// Await waits until Read would not block, so that the caller need not hold a
+// buffer while it waits for the peer. It returns nil if data is available.
+// Otherwise it returns the error that Read would return, such as io.EOF or a
+// *message.ResetError.
 func (s *Stream) Await() error {
 	s.recv.mu.Lock()
 	defer s.recv.mu.Unlock()
@@ -271,14 +298,17 @@ func (s *Stream) OnReset(f func(*message.ResetError)) {
 	}
 }
 
-// notSent is why a head has not gone out: whoever wanted to send a request may try another connection.
+// notSentError returns the error for headers that were not sent because of
+// cause. It marks the request as safe to retry on another connection.
 func notSentError(cause error) error {
 	return &message.ResetError{Code: message.RefusedStream, ConnLost: true, Cause: cause}
 }
 
 var errWriteAfterEnd = errors.New("h2: write after the end of the stream")
 
-// mayWrite waits until the stream may append a frame. Callers hold out.mu.
+// waitWritable blocks until s may append a frame, which is a DATA frame if data
+// is true and a HEADERS frame otherwise. It returns an error if the stream can
+// no longer write. The caller must hold out.mu.
 func (s *Stream) waitWritable(data bool) error {
 	o, w := &s.conn.out, &s.send
 	for {
@@ -294,11 +324,13 @@ func (s *Stream) waitWritable(data bool) error {
 			w.dataBlocked = true
 			w.creditCond.Wait()
 			w.dataBlocked = false
-		case !data && !o.hasRoom() && (o.closing || o.err != nil): // nobody makes room any more
+		case !data && !o.hasRoom() && (o.closing || o.err != nil): // the buffer will never drain
 			return notSentError(errClosedBeforeSend)
 		case !data && !o.hasRoom():
 			w.waitingForRoom = true
-			o.headersCond.Wait() // not in space: those may be waiting for window, which a head does not need
+			// Do not use dataCond, whose waiters may be blocked on flow
+			// control. Headers do not need window credit.
+			o.headersCond.Wait()
 			w.waitingForRoom = false
 		case data && (!o.hasRoom() || o.window <= 0):
 			w.waitingForRoom, w.dataBlocked = true, true
@@ -314,12 +346,13 @@ func (s *Stream) waitWritable(data bool) error {
 	}
 }
 
-// pieces are bytes that go out one after the other.
+// payloadParts holds up to three byte slices that are sent consecutively.
 type payloadParts [3][]byte
 
 func (p *payloadParts) len() int { return len(p[0]) + len(p[1]) + len(p[2]) }
 
-// appendTo appends the first n bytes to b, and takes them out.
+// appendTo moves the first n bytes of p to the end of b and returns the
+// extended slice.
 func (p *payloadParts) appendTo(b []byte, n int) []byte {
 	for i := 0; n > 0; i++ {
 		if k := min(n, len(p[i])); k > 0 {
@@ -360,8 +393,9 @@ func (s *Stream) write(p *payloadParts) (n int, err error) {
 	return n, nil
 }
 
-// WriteBlock implements [message.BlockWriter]: a block that a connection of this package received leaves from the memory in which
-// it came. Short ones, and those that the windows do not have room for as a whole, are copied.
+// WriteBlock implements [message.BlockWriter]. A block that was received by
+// this package is sent without copying. Short blocks, and blocks that do not
+// fit entirely in the send windows, are copied.
 func (s *Stream) WriteBlock(b message.Block) error { return s.writeBlock(nil, b, nil) }
 
 func (s *Stream) writeBlock(before []byte, b message.Block, after []byte) error {
@@ -376,7 +410,10 @@ func (s *Stream) writeBlock(before []byte, b message.Block, after []byte) error 
 	return err
 }
 
-// place puts a block into the output, and what goes before and after it into the same frame, if it is one that fits there.
+// tryQueueBlock queues before, b and after as one DATA frame without copying b.
+// It returns false if b is not a large chunk from this package, if the
+// transport has no bulk support, or if the frame exceeds the send windows or
+// the peer's frame size.
 func (s *Stream) tryQueueBlock(before []byte, b message.Block, after []byte) (placed bool, err error) {
 	o := &s.conn.out
 	k, ok := b.(*chunk)
@@ -408,10 +445,12 @@ func (s *Stream) tryQueueBlock(before []byte, b message.Block, after []byte) (pl
 	return true, nil
 }
 
-// usualBlock is what most header blocks fit into; room for as much is made before one is encoded.
+// typicalHeaderBlockSize is a size, in bytes, that fits most header blocks.
+// This much output space is reserved before a block is encoded.
 const typicalHeaderBlockSize = 512
 
-// frame appends a frame's header and remembers where it is. Callers hold out.mu.
+// beginFrame appends a frame header to the output, records its position, and
+// returns the buffer for the payload. The caller must hold out.mu.
 func (s *Stream) beginFrame(length int, typ frameType, flags uint8) *outputBuffer {
 	o, w := &s.conn.out, &s.send
 	o.reserve(frameHeaderLen + max(length, typicalHeaderBlockSize))
@@ -421,7 +460,8 @@ func (s *Stream) beginFrame(length int, typ frameType, flags uint8) *outputBuffe
 	return b
 }
 
-// Flush implements [message.Stream]. Nothing is held back: the writer has been woken already.
+// Flush implements [message.Stream]. It only returns any send error, because
+// each write has already woken the connection's writer.
 func (s *Stream) Flush() error {
 	s.conn.out.mu.Lock()
 	defer s.conn.out.mu.Unlock()
@@ -431,13 +471,14 @@ func (s *Stream) Flush() error {
 	return nil
 }
 
-// WriteHead implements [message.Stream]. On a client the first call takes the stream's number. An upgrade becomes extended
-// CONNECT, which the server must have offered.
+// WriteHead implements [message.Stream]. On a client, the first call assigns
+// the stream ID. An upgrade request is sent as extended CONNECT, which the
+// server must have enabled.
 func (s *Stream) WriteHead(h *message.Head, end bool) error {
 	both, err := s.writeHead(h, end)
 	if err != nil {
 		if errors.Is(err, ErrGoAway) || errors.Is(err, ErrStreamIDs) {
-			s.Reset(message.RefusedStream) // nothing was sent; gives the place back
+			s.Reset(message.RefusedStream) // nothing was sent; release the slot
 		}
 		return err
 	}
@@ -488,7 +529,9 @@ func (s *Stream) writeHead(h *message.Head, end bool) (both bool, err error) {
 	return end && s.markHalfClosed(closedSend), nil
 }
 
-// block appends HEADERS, and CONTINUATION if the block is longer than the peer's frames. Callers hold out.mu.
+// writeHeaderBlock appends a HEADERS frame with the block that encode writes.
+// It adds CONTINUATION frames if the block exceeds the peer's frame size. The
+// caller must hold out.mu.
 func (s *Stream) writeHeaderBlock(end bool, encode func()) {
 	o := &s.conn.out
 	flags := uint8(flagEndHeaders)
@@ -504,7 +547,9 @@ func (s *Stream) writeHeaderBlock(end bool, encode func()) {
 	o.wakeWriter()
 }
 
-// endBlock puts the length into the HEADERS frame at b[at:], and cuts it into frames if it is too long for one.
+// finishHeaderBlock sets the length of the HEADERS frame at offset at in b. If
+// the block exceeds maxFrame bytes, it moves the excess into CONTINUATION
+// frames.
 func finishHeaderBlock(b *outputBuffer, at int, id uint32, maxFrame int) {
 	length := len(b.b) - at - frameHeaderLen
 	if length <= maxFrame {
@@ -553,14 +598,16 @@ func (s *Stream) closeWrite(trailer *header.Fields) (both bool, err error) {
 	case trailer != nil && trailer.Len() > 0:
 		s.writeHeaderBlock(true, func() { o.enc.writeFields(trailer, true) })
 	case w.frameQueued && w.lastFrameGeneration == o.bufGeneration && o.buf != nil:
-		o.buf.b[w.lastFrameOffset+4] |= flagEndStream // the last frame is still here: no need for an empty one
+		// The last frame has not been sent yet, so set END_STREAM on it instead
+		// of adding an empty frame.
+		o.buf.b[w.lastFrameOffset+4] |= flagEndStream
 		w.endStreamSent = true
 	default:
 		s.beginFrame(0, frameData, flagEndStream)
 		w.endStreamSent = true
 		o.wakeWriter()
 	}
-	w.creditCond.Broadcast() // a Write that was waiting fails now
+	w.creditCond.Broadcast() // make a blocked Write fail
 	if w.waitingForRoom {
 		o.dataCond.Broadcast()
 	}

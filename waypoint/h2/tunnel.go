@@ -7,7 +7,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// Tunnel is the stream as bytes in both directions, for use once a CONNECT has been answered with 2xx.
+// Tunnel returns the stream as a bidirectional byte stream. Use it after a
+// CONNECT request has received a 2xx response.
 func (s *Stream) Tunnel() message.Conn { return tunnel{s} }
 
 type tunnel struct{ *Stream }
@@ -26,22 +27,26 @@ func (t tunnel) WriteFramed(before, p []byte, b message.Block, after []byte) err
 // CloseWrite implements [message.Conn].
 func (t tunnel) CloseWrite() error { return t.Stream.CloseWrite(nil) }
 
-// RoundTrip implements [Timed]: the peer inside the tunnel is as far away as its end, or farther.
+// RoundTrip implements [RTTReporter]. It returns the round-trip time of the
+// outer connection, which is a lower bound for the peer inside the tunnel.
 func (t tunnel) RoundTrip() time.Duration {
 	return t.conn.currentRTT(int64(time.Since(t.conn.startTime)))
 }
 
-// Grown is how much of [Options.Budget] the tunnel's window has, in bytes. The peer may send so much at any time, so that only the tunnel's end gives it back.
+// Grown returns the number of bytes of [Options.Budget] that the tunnel's
+// receive window has reserved by growing. The peer may use that credit at any
+// time, so it is released only when the tunnel ends.
 func (t tunnel) Grown() int64 {
 	t.recv.mu.Lock()
 	defer t.recv.mu.Unlock()
 	return windowGrowth(t.recv.window.size, t.recv.window.initialSize)
 }
 
-// Note returns what [Stream.SetNote] has kept.
+// Note returns the value set by [Stream.SetNote].
 func (t tunnel) Note() any { return t.note }
 
-// AwaitFor waits until Read would not block, and returns true; or it returns false after d, and the stream is as it was.
+// AwaitFor waits until Read would not block and returns true. If d elapses
+// first, it returns false and leaves the stream unchanged.
 func (t tunnel) AwaitFor(d time.Duration) bool {
 	r := &t.recv
 	r.mu.Lock()
@@ -66,8 +71,9 @@ func (t tunnel) AwaitFor(d time.Duration) bool {
 	return true
 }
 
-// Readable tells whether Read would return at once: with bytes, the end or an error. An HTTP/1.1 connection inside the tunnel
-// on which something came while nobody asked is of no use for another request.
+// Readable reports whether Read would return immediately with data, io.EOF or
+// an error. An idle HTTP/1.1 connection inside the tunnel cannot be reused if
+// it has become readable.
 func (t tunnel) Readable() bool {
 	r := &t.recv
 	r.mu.Lock()
@@ -89,13 +95,18 @@ func (s *Stream) StopReading() bool {
 	return true
 }
 
-// linger is how long the peer may take to end its side of a tunnel that this side has closed. A peer that leaves it open
-// would otherwise hold one of the connection's streams for ever, as ztunnel does when its client has gone in silence. Linux
-// gives an orphaned TCP connection longer (60 s), but there it costs no one else a stream.
+// tunnelLingerTimeout is how long the peer may take to end its side of a tunnel
+// that was closed locally. A peer that leaves its side open, as ztunnel does
+// when its client disappears silently, would otherwise occupy one of the
+// connection's streams forever. Linux gives an orphaned TCP connection longer
+// (60 s), but that connection does not use a shared stream slot.
 const tunnelLingerTimeout = time.Second
 
-// Close ends both directions. The peer sees the end after everything that was written. If it goes on sending, or does not end
-// its side within a second, it is reset as in TCP; but what it sent and nobody reads does not cost it the bytes that it was sent.
+// Close closes the tunnel in both directions. The peer receives everything that
+// was written, followed by the end of the stream. As in TCP, the stream is
+// reset if the peer keeps sending or does not end its side within a second.
+// Unlike in TCP, unread incoming data does not cause the peer to lose the data
+// that was sent to it.
 func (t tunnel) Close() error {
 	r := &t.recv
 	r.mu.Lock()
@@ -115,7 +126,9 @@ func (t tunnel) Close() error {
 	switch {
 	case t.closeFlags.Load()&closedBoth == closedBoth:
 	case unread > 0:
-		t.Reset(message.NoError) // "stop sending" (RFC 9113, 8.1); another code may make the peer throw away what was written
+		// NO_ERROR means "stop sending" (RFC 9113, 8.1). Any other code could
+		// make the peer discard the data already written.
+		t.Reset(message.NoError)
 	default:
 		time.AfterFunc(tunnelLingerTimeout, func() { t.Reset(message.Cancel) })
 	}

@@ -7,7 +7,8 @@ import (
 	"unsafe"
 )
 
-// The arithmetic of windows, by tables: what the scenes would need megabytes for.
+// This file tests the window arithmetic with tables, because scenes would need
+// megabytes of data to cover it.
 
 const (
 	kib = 1 << 10
@@ -41,7 +42,8 @@ func TestWindowShareMarks(t *testing.T) {
 	}
 }
 
-// What a stream may take of ztunnel's windows, 16 MiB for the connection and 4 MiB for itself.
+// TestSendAllowance verifies how much a stream may send with ztunnel's windows
+// of 16 MiB per connection and 4 MiB per stream.
 func TestSendAllowance(t *testing.T) {
 	const last = 2796202
 	for _, c := range []struct {
@@ -82,7 +84,9 @@ func TestSendAllowance(t *testing.T) {
 	}
 }
 
-// A peer's words show what it has read, up to a third of the window, or what it has given as credit at once, up to half of it.
+// TestInferPeerReads verifies that data from the peer counts as evidence of
+// reading. The estimate is capped at a third of the window or, if larger, at
+// the largest single credit up to half the window.
 func TestInferPeerReads(t *testing.T) {
 	s := newStream(newConn(nil, Options{}, false), 1)
 	s.send.initWindow(1200)
@@ -91,7 +95,7 @@ func TestInferPeerReads(t *testing.T) {
 		peerSends    bool
 		read, most   int64
 	}{
-		{sent: 100, peerSends: true, most: 1200}, // the word may have crossed
+		{sent: 100, peerSends: true, most: 1200}, // the data may have crossed in transit
 		{sent: 100, most: 1200},
 		{peerSends: true, read: 100, most: 1200},
 		{sent: 900, peerSends: true, read: 200, most: 1200},
@@ -145,8 +149,9 @@ func TestBudgetScalesWindows(t *testing.T) {
 	}
 }
 
-// The windows of clients' tunnels are halved when together they have more than half the budget, and doubled when they have less than an eighth, until
-// what is configured holds again.
+// TestTunnelCountScalesWindows verifies that the initial tunnel window is
+// halved when all tunnel windows together exceed half the budget. It is doubled
+// when they use less than an eighth, until the configured window applies again.
 func TestTunnelCountScalesWindows(t *testing.T) {
 	b := NewBudget(mib)
 	for _, c := range []struct{ tunnels, window int64 }{
@@ -186,7 +191,8 @@ func TestBudgetHalfLimitThresholds(t *testing.T) {
 	}
 }
 
-// Over a distance the reader's pace is measured anew for each round trip.
+// TestWindowTargetForHighRTT verifies the target window on a high-latency path,
+// where the read rate is sampled anew for each round trip.
 func TestWindowTargetForHighRTT(t *testing.T) {
 	const rtt = 10
 	for _, c := range []struct{ now, read, want, since, readAfter int64 }{
@@ -247,7 +253,9 @@ func TestRTTIncreaseDetection(t *testing.T) {
 	}
 }
 
-// The next size that Go allocates for something with pointers is 576 bytes, and each object of it has a header.
+// TestStreamFitsIn512Bytes guards the size of Stream. The next size class of
+// the Go allocator is 576 bytes, and objects of that size with pointers also
+// carry a header.
 func TestStreamFitsIn512Bytes(t *testing.T) {
 	if n := unsafe.Sizeof(Stream{}); n > 512 {
 		t.Errorf("a stream has %d bytes", n)

@@ -6,36 +6,44 @@ import (
 	"time"
 )
 
-// Workers are goroutines that run the handlers of streams, one after the other. A goroutine of its own for each stream begins with
-// a stack of 2 KiB, and a request needs 8: growing it twice, by copying, was a sixth of what a tunnel with one request cost. A
-// worker keeps the stack that it has grown, until the garbage collector finds it idle and halves it.
+// A WorkerPool reuses goroutines to run stream handlers. A new goroutine starts
+// with a 2 KiB stack and a request needs 8 KiB. Growing the stack twice was a
+// sixth of the cost of a tunnel with one request. A worker keeps its grown
+// stack until the garbage collector finds it idle and halves it.
 //
-// Any number of streams may be served at once; Workers bounds only how many goroutines wait for the next one. It may be shared by
-// all connections of a process. The zero value is ready, a nil *Workers starts a goroutine for each stream.
+// The pool limits only the number of idle goroutines; any number of streams may
+// be served concurrently. All connections of a process may share one pool. The
+// zero value is ready to use, and a nil *WorkerPool starts a new goroutine for
+// each stream.
 type WorkerPool struct {
-	mu            sync.Mutex
-	idle          []chan handlerJob // who became idle last is taken first, so that no more stacks stay grown than are of use
-	minIdle       int               // fewest idle since the last trim
-	trimScheduled bool              // trim is due
+	mu sync.Mutex
+	// idle holds the idle workers in LIFO order, so that no more stacks stay
+	// grown than are needed.
+	idle          []chan handlerJob
+	minIdle       int  // lowest len(idle) since the last trim
+	trimScheduled bool // a call to trimIdle is pending
 	closed        bool
 }
 
 const (
-	// maxIdleWorkers bounds what waits: 2 MiB of stacks.
+	// maxIdleWorkers is the maximum number of idle workers, which together hold
+	// 2 MiB of stacks.
 	maxIdleWorkers = 256
-	// trimInterval is how long a worker may be of no use: as long as a tunnel may be idle before it gives its goroutine back.
+	// trimInterval is how long a worker may stay unused before it exits. It
+	// equals the time after which an idle tunnel releases its goroutine.
 	trimInterval = time.Second
 )
 
-// job is a stream's handler, or what goes on after it parked.
+// A handlerJob is a request to run a stream's handler, or to resume it after it
+// parked.
 type handlerJob struct {
 	stream *Stream
-	resume func() // nil: the handler
+	resume func() // nil to start the handler
 }
 
 func (j handlerJob) run() { j.stream.conn.runHandler(j.stream, j.resume) }
 
-// start runs j in a goroutine, and does not wait.
+// start runs j on an idle worker or a new goroutine. It does not block.
 func (w *WorkerPool) start(j handlerJob) {
 	if w == nil {
 		go j.run()
@@ -60,7 +68,7 @@ func (w *WorkerPool) runWorker(j handlerJob) {
 	self := make(chan handlerJob, 1)
 	for ok := true; ok; j, ok = <-self {
 		j.run()
-		j = handlerJob{} // nothing of the stream is held while waiting
+		j = handlerJob{} // do not retain the stream while idle
 		w.mu.Lock()
 		if w.closed || len(w.idle) >= maxIdleWorkers {
 			w.mu.Unlock()
@@ -75,7 +83,8 @@ func (w *WorkerPool) runWorker(j handlerJob) {
 	}
 }
 
-// trim ends the workers that were of no use since the last trim, the longest idle, and comes again while there are others.
+// trimIdle stops the workers that have been idle since its previous call. It
+// reschedules itself while other idle workers remain.
 func (w *WorkerPool) trimIdle() {
 	w.mu.Lock()
 	n := min(w.minIdle, len(w.idle))
@@ -93,7 +102,8 @@ func (w *WorkerPool) trimIdle() {
 	}
 }
 
-// Close ends the workers that wait; those at work end after it.
+// Close stops the idle workers. Busy workers exit when their current job is
+// done.
 func (w *WorkerPool) Close() {
 	w.mu.Lock()
 	idle := w.idle

@@ -8,8 +8,9 @@ import (
 	"time"
 )
 
-// Streams that come one after the other are served by one goroutine; those that come at once by as many as they are; and
-// goroutines that are of no use go.
+// TestWorkerPoolReusesGoroutines verifies that sequential streams share one
+// goroutine, that concurrent streams each get one, and that unused goroutines
+// exit.
 func TestWorkerPoolReusesGoroutines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var w WorkerPool
@@ -68,7 +69,9 @@ func TestWorkerPoolReusesGoroutines(t *testing.T) {
 	})
 }
 
-// A worker goes when it has been of no use for a whole interval. The one that was idle last is used first, and stays.
+// TestUnusedWorkersExit verifies that a worker exits after being unused for a
+// whole trim interval. The most recently idle worker is reused first and
+// therefore stays.
 func TestUnusedWorkersExit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var w WorkerPool

@@ -19,11 +19,12 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// port is an acceptor whose connections are in memory, on a clock that moves only when everybody waits.
+// A testPort is an acceptor together with its in-memory listener. It runs on a
+// simulated clock that advances only when all goroutines are blocked.
 type testPort struct {
 	*Acceptor
 	t             *testing.T
-	acceptResults chan any // a connection, or the error of Accept
+	acceptResults chan any // a net.Conn or an error for Accept
 	closed        chan struct{}
 	once          sync.Once
 	stop          context.CancelFunc
@@ -53,11 +54,12 @@ func (p *testPort) Close() error {
 
 func (p *testPort) Addr() net.Addr { return &net.TCPAddr{Port: 15008} }
 
-// onPort runs f with an acceptor that grants each CONNECT. Afterwards nothing may be counted any more, and no goroutine be left.
+// withTestPort runs f with an acceptor that accepts every CONNECT. It then
+// checks that no connection is still counted and no goroutine has leaked.
 func withTestPort(t *testing.T, set func(*testPort), f func(*testPort)) {
 	t.Helper()
 	cfg := newServerTLSConfig()
-	cfg.SessionTicketsDisabled = true // nobody would read them from the pipe
+	cfg.SessionTicketsDisabled = true // the client would not read the tickets
 	synctest.Test(t, func(t *testing.T) {
 		p := &testPort{t: t, acceptResults: make(chan any), closed: make(chan struct{}), serveErr: make(chan error, 1)}
 		p.Acceptor = &Acceptor{
@@ -97,7 +99,7 @@ type connWithRemoteIP struct {
 
 func (c connWithRemoteIP) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.ParseIP(c.ip), Port: 1} }
 
-// dial is a connection on which nothing has been said.
+// dial opens a connection from ip without sending any data.
 func (p *testPort) dial(ip string) net.Conn {
 	local, remote := net.Pipe()
 	p.clients = append(p.clients, remote)
@@ -137,7 +139,8 @@ func (p *testPort) recordEvent(words ...any) {
 	p.events = append(p.events, fmt.Sprint(words...))
 }
 
-// wantHeard compares what the acceptor's owner has been told since the last call.
+// checkEvents verifies the callback events that were recorded since the last
+// call.
 func (p *testPort) checkEvents(want ...string) {
 	p.t.Helper()
 	synctest.Wait()
@@ -151,7 +154,7 @@ func (p *testPort) checkEvents(want ...string) {
 
 func isClosed(c net.Conn) bool {
 	synctest.Wait()
-	return c.SetDeadline(time.Time{}) != nil // a pipe tells so of either end
+	return c.SetDeadline(time.Time{}) != nil // a pipe reports a close of either end
 }
 
 func TestAcceptorTracksConnections(t *testing.T) {
@@ -220,7 +223,8 @@ func TestFailedHandshakesAreReported(t *testing.T) {
 	})
 }
 
-// After an error of Accept the pause doubles from 5 ms to a second, and a connection makes it begin anew.
+// TestAcceptErrorBackoff verifies that the pause after an Accept error doubles
+// from 5 ms up to one second, and is reset by a successful accept.
 func TestAcceptErrorBackoff(t *testing.T) {
 	withTestPort(t, func(*testPort) {}, func(p *testPort) {
 		for _, pauses := range [][]time.Duration{{0, 5, 10, 20, 40, 80, 160, 320, 640, 1000, 1000}, {0, 5, 10}} {
@@ -262,7 +266,7 @@ func TestPendingConnEvictionOrder(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		limit  int
-		from   []int // the last bytes of their addresses
+		from   []int // last byte of each client's address
 		closed []int
 	}{
 		{"no limit", 0, []int{1, 1, 1}, nil},
@@ -271,7 +275,7 @@ func TestPendingConnEvictionOrder(t *testing.T) {
 		{"of two with as many, the one who comes", 3, []int{1, 1, 2, 2}, []int{2}},
 	} {
 		withTestPort(t, func(p *testPort) { p.PendingConns.Max = c.limit }, func(p *testPort) {
-			p.mustOpenTunnel(p.newClient()) // is no newcomer any more
+			p.mustOpenTunnel(p.newClient()) // this connection is no longer pending
 			for _, from := range c.from {
 				p.dial(fmt.Sprint("10.0.0.", from))
 			}
@@ -291,7 +295,8 @@ func TestPendingConnEvictionOrder(t *testing.T) {
 
 func TestShouldShedDecidesUnderOverload(t *testing.T) {
 	withTestPort(t, func(p *testPort) {
-		p.H2Options = func() h2.Options { return h2.Options{Budget: h2.NewBudget(-1)} } // exhausted from the beginning
+		// Exhausted from the start.
+		p.H2Options = func() h2.Options { return h2.Options{Budget: h2.NewBudget(-1)} }
 		p.ShouldShed = func(c *Conn) bool { return c.ID == 1 }
 	}, func(p *testPort) {
 		_, err := p.openTunnel(p.newClient())
@@ -302,7 +307,9 @@ func TestShouldShedDecidesUnderOverload(t *testing.T) {
 	})
 }
 
-// A tunnel that is idle gives its goroutine back after one to two seconds. The owner hears of that, and of what ends with a connection.
+// TestIdleTunnelsAreParked verifies that an idle tunnel releases its goroutine
+// after one to two seconds. OnParked must be called for that, and for the
+// tunnels of a closed connection.
 func TestIdleTunnelsAreParked(t *testing.T) {
 	withTestPort(t, func(p *testPort) { p.OnParked = func(n int) { p.recordEvent(n) } }, func(p *testPort) {
 		first, second := p.newClient(), p.newClient()
@@ -332,7 +339,9 @@ func TestManyGoroutinesSpeedUpParking(t *testing.T) {
 	})
 }
 
-// A connection that has had a stream gets GOAWAY at once, others when the time for latecomers is over. From then on the grace runs.
+// TestDrainTiming verifies that a connection with a stream gets a GOAWAY
+// immediately, and that others get it after NewConnGrace. The Grace period
+// starts with the GOAWAY.
 func TestDrainTiming(t *testing.T) {
 	withTestPort(t, func(*testPort) {}, func(p *testPort) {
 		used, unused := p.newClient(), p.newClient()
@@ -353,7 +362,7 @@ func TestDrainTiming(t *testing.T) {
 	})
 }
 
-// sleeper has nothing to do when its tunnel is resumed.
+// nopSleeper is an [h2.Parkable] that does nothing when its tunnel is resumed.
 type nopSleeper struct{}
 
 func (nopSleeper) Park() func() { return func() {} }

@@ -15,11 +15,12 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// resettable is a tunnel that takes everything, and notes when it is reset.
+// A resetTimingConn is a tunnel that accepts all writes and records when it is
+// first reset.
 type resetTimingConn struct {
 	message.Conn
 	startTime  time.Time
-	resetAfter atomic.Int64 // in seconds; -1: never
+	resetAfter atomic.Int64 // in seconds; -1 if it was never reset
 }
 
 func (r *resetTimingConn) Write(p []byte) (int, error) { return len(p), nil }
@@ -109,7 +110,9 @@ func TestTCPHalfCloseAndReset(t *testing.T) {
 	}
 }
 
-// A connection that is not TCP has no address and cannot be asked whether something has come. Whatever ends it closes it.
+// TestNonTCPConnFallbacks verifies that a connection that is not TCP has no
+// address, always reports itself as readable, and is closed by both CloseWrite
+// and Reset.
 func TestNonTCPConnFallbacks(t *testing.T) {
 	for name, end := range map[string]func(message.Conn){
 		"CloseWrite": func(c message.Conn) { _ = c.CloseWrite() },

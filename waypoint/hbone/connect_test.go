@@ -18,7 +18,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// toHandler is a connection in memory to a server, and a stream of it. With a configuration it is TLS.
+// openStreamToHandler connects to an in-memory server that runs handler, and
+// returns the client connection and a new stream on it. The connection uses TLS
+// if cfg is not nil.
 func openStreamToHandler(t *testing.T, cfg *tls.Config, handler func(*h2.Stream)) (*h2.Conn, *h2.Stream) {
 	t.Helper()
 	a, b := net.Pipe()
@@ -37,7 +39,9 @@ func openStreamToHandler(t *testing.T, cfg *tls.Config, handler func(*h2.Stream)
 	return client, s
 }
 
-// What is asked, what comes of each answer, and that a stream which is no tunnel is given back.
+// TestConnectHandlesResponses verifies the request that Connect sends and its
+// result for each kind of response. A stream that does not become a tunnel must
+// be released.
 func TestConnectHandlesResponses(t *testing.T) {
 	for _, c := range []struct {
 		name     string
@@ -82,7 +86,7 @@ func TestConnectHandlesResponses(t *testing.T) {
 					ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 					defer cancel()
 					conn, err := connectFunc(ctx, s, "a:1", []header.Field{{Name: "baggage", Value: "v"}}, c.post)
-					time.Sleep(time.Minute) // a tunnel outlives the time that it had to come about
+					time.Sleep(time.Minute) // the tunnel must outlive the context
 					if fmt.Sprint(err) != c.want || (conn != nil) != (err == nil) ||
 						(client.ActiveStreams() == 1) != (err == nil) || PeerInfoOf(conn) != nil {
 						t.Errorf("%v, want %s; %d streams are open", err, c.want, client.ActiveStreams())
@@ -103,7 +107,8 @@ func TestConnectOnClosedConnIsRetriable(t *testing.T) {
 	})
 }
 
-// Who has told of a workload is known only if its certificate names one identity.
+// TestPeerInfoIdentityNeedsOneURI verifies that PeerInfo.Identity is set only
+// if the peer's certificate has exactly one URI SAN.
 func TestPeerInfoIdentityNeedsOneURI(t *testing.T) {
 	a, b := &url.URL{Scheme: "spiffe", Host: "a"}, &url.URL{Scheme: "spiffe", Host: "b"}
 	for _, c := range []struct {

@@ -1,14 +1,16 @@
-// Package hbone is the tunnel: HTTP/2 CONNECT over mutual TLS, on port 15008 (HTTP-Based Overlay Network Environment).
+// Package hbone implements HBONE (HTTP-Based Overlay Network Environment)
+// tunnels: HTTP/2 CONNECT over mutual TLS on port 15008.
 //
-// Accepting: [Serve] takes TCP connections, does the TLS handshake, checks that the client asked for h2 and showed a
-// certificate, and runs an HTTP/2 server on which each stream is one CONNECT. What is inside a tunnel is none of this package's
-// business: it hands each stream to a handler.
+// [Acceptor.Serve] accepts TCP connections, performs the TLS handshake with the
+// caller's configuration, and runs an HTTP/2 server on each connection. It
+// passes each stream, normally a CONNECT request, to a handler, and does not
+// interpret the tunneled data.
 //
-// Originating: [Connect] turns an HTTP/2 stream into a tunnel. Which connection the stream is on is package cluster's business.
+// [Connect] opens a tunnel on an HTTP/2 stream. Package cluster chooses the
+// connection that carries the stream.
 //
-// What a client sees, after ztunnel-observed and the contract's section H: a stream gets an answer in every case (ztunnel has
-// no timeout on one); a 200 carries :status and nothing else (ztunnel breaks on content-length: 0); draining sends two GOAWAYs,
-// the first at once.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// The proxy accommodates ztunnel clients in three ways. Every stream receives a
+// response, because ztunnel has no timeout for it. A 200 response has only
+// :status, because ztunnel fails on "content-length: 0". Draining sends two
+// GOAWAY frames, the first one immediately.
 package hbone

@@ -14,7 +14,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A block of a body goes out in one frame with what frames it, to a peer that takes frames so long. To others everything arrives, too.
+// TestBlockAndItsFramingAreOneFrame verifies that a block and its chunk framing
+// are sent in one DATA frame if the peer's maximum frame size allows it, and
+// arrive intact otherwise.
 func TestBlockAndItsFramingAreOneFrame(t *testing.T) {
 	data := bytes.Repeat([]byte("x"), 16<<10)
 	for _, longest := range []uint32{1 << 20, 16 << 10} {
@@ -26,7 +28,7 @@ func TestBlockAndItsFramingAreOneFrame(t *testing.T) {
 				return
 			}
 			var b message.Block
-			for b == nil || len(b.Bytes()) < 8<<10 { // what comes with the head is in short ones
+			for b == nil || len(b.Bytes()) < 8<<10 { // the first blocks are small
 				if b != nil {
 					b.Free()
 				}

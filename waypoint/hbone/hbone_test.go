@@ -23,7 +23,8 @@ func newTestCertificate() tls.Certificate {
 	return testpki.SelfSigned(x509.Certificate{DNSNames: []string{"test"}}).TLS()
 }
 
-// serve runs an acceptor whose streams handler answers.
+// startAcceptor runs an acceptor on a loopback port, and calls handler for each
+// request.
 func startAcceptor(
 	t *testing.T, handler func(*h2.Stream, *message.Head), settings ...func(*hbone.Acceptor),
 ) (addr string, a *hbone.Acceptor) {
@@ -94,7 +95,7 @@ func TestConnect(t *testing.T) {
 		case h.Authority == "10.0.0.1:401":
 			_ = s.WriteHead(&message.Head{Status: 401}, true)
 		case h.Authority == "10.0.0.1:1":
-			<-make(chan struct{}) // ztunnel knows no timeout either
+			<-make(chan struct{}) // ztunnel has no timeout either
 		case h.Authority == "10.0.0.1:2" && h.Fields.Value(header.Baggage) != "k=v":
 			_ = s.WriteHead(&message.Head{Status: 503}, true)
 		default:
@@ -136,7 +137,9 @@ func TestConnect(t *testing.T) {
 	}
 }
 
-// TLS runs inside a tunnel, as a DestinationRule may ask for, and a handshake that nobody answers ends with its context.
+// TestTLSInsideATunnel verifies that TLS works inside a tunnel, as a
+// DestinationRule may require, and that a handshake with an unresponsive peer
+// ends when its context does.
 func TestTLSInsideATunnel(t *testing.T) {
 	inner := &tls.Config{Certificates: []tls.Certificate{newTestCertificate()}}
 	addr, _ := startAcceptor(t, func(s *h2.Stream, h *message.Head) {
@@ -180,7 +183,8 @@ func TestTLSInsideATunnel(t *testing.T) {
 	}
 }
 
-// What a ztunnel says of its workload is known of a connection in the tunnel, too, if that is TLS.
+// TestPeerInfoOfTLSInsideTunnel verifies that the workload metadata from
+// ztunnel is also available from a TLS connection inside the tunnel.
 func TestPeerInfoOfTLSInsideTunnel(t *testing.T) {
 	addr, _ := startAcceptor(t, func(s *h2.Stream, _ *message.Head) {
 		response := &message.Head{Status: 200}
@@ -208,7 +212,9 @@ func TestPeerInfoOfTLSInsideTunnel(t *testing.T) {
 	}
 }
 
-// One connection more than there may be is closed at once; when another ends there is room again.
+// TestConnLimitRejectsExtraConnection verifies that a connection beyond the
+// limit is closed immediately, and that a new one is accepted after another has
+// closed.
 func TestConnLimitRejectsExtraConnection(t *testing.T) {
 	addr, a := startAcceptor(t, func(s *h2.Stream, _ *message.Head) { serveEcho(s) }, func(a *hbone.Acceptor) {
 		a.Limit = &hbone.ConnLimit{Max: 1}
@@ -234,7 +240,8 @@ func TestConnLimitRejectsExtraConnection(t *testing.T) {
 	})
 }
 
-// A TCP connection tells whether it can carry another request: not when bytes came unasked, nor at its end.
+// TestTCPReadable verifies that a TCP connection is readable, and so not
+// reusable, after unsolicited data or EOF.
 func TestTCPReadable(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -275,7 +282,8 @@ func TestTCPReadable(t *testing.T) {
 	becomes("the end")
 }
 
-// Drain reaches the connections that are there; streams in flight finish.
+// TestDrainLetsStreamsFinish verifies that Drain sends a GOAWAY on existing
+// connections, and that in-flight streams can complete.
 func TestDrainLetsStreamsFinish(t *testing.T) {
 	addr, a := startAcceptor(t, func(s *h2.Stream, _ *message.Head) { serveEcho(s) })
 	c := dialHTTP2(t, addr)
@@ -303,7 +311,9 @@ func TestDrainLetsStreamsFinish(t *testing.T) {
 	}
 }
 
-// Who connects during a drain, or has connected just before, is served like anybody else for a while: GOAWAY comes when that is over.
+// TestDrainServesNewConnsDuringGrace verifies that a client that connects
+// during a drain, or just before it, is served normally until NewConnGrace has
+// passed.
 func TestDrainServesNewConnsDuringGrace(t *testing.T) {
 	addr, a := startAcceptor(t, func(s *h2.Stream, _ *message.Head) { serveEcho(s) })
 	const grace = 4 * time.Second
@@ -332,7 +342,8 @@ func TestDrainServesNewConnsDuringGrace(t *testing.T) {
 	}
 }
 
-// Whoever gives memory back to the system hears of tunnels whose client has gone.
+// TestOnParkedCountsAbandonedTunnels verifies that OnParked counts the tunnels
+// of a disconnected client, so that their memory can be returned to the system.
 func TestOnParkedCountsAbandonedTunnels(t *testing.T) {
 	free := make(chan int, 10)
 	addr, _ := startAcceptor(t, func(s *h2.Stream, _ *message.Head) { serveEcho(s) }, func(a *hbone.Acceptor) {

@@ -9,14 +9,17 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// Told is what the proxy at the far end of a tunnel said of the workload there when it answered the CONNECT.
+// PeerInfo is the workload metadata that the proxy at the far end of a tunnel
+// sent in its response to CONNECT.
 type PeerInfo struct {
-	Baggage string // the header
-	// Identity is the URI in the certificate of the connection that the tunnel is in.
+	Baggage string // the value of the baggage header
+	// Identity is the URI SAN in the peer certificate of the connection that
+	// carries the tunnel.
 	Identity string
 }
 
-// ConnectTold is [Connect], and keeps what the answer told for [ToldOf].
+// ConnectWithPeerInfo is like [Connect], but also saves the response's peer
+// metadata for [PeerInfoOf].
 func ConnectWithPeerInfo(
 	ctx context.Context, s *h2.Stream, authority string, headers []header.Field, usePost bool,
 ) (message.Conn, error) {
@@ -28,7 +31,9 @@ func ConnectWithPeerInfo(
 	return conn, err
 }
 
-// identityOf is the peer's on a TLS connection, else empty.
+// peerIdentity returns the URI SAN of the TLS peer of transport. It returns ""
+// if transport does not use TLS or the certificate does not have exactly one
+// URI.
 func peerIdentity(transport any) string {
 	conn, _ := transport.(message.Conn)
 	if state := TLSState(conn); state != nil && len(state.PeerCertificates) > 0 &&
@@ -38,7 +43,9 @@ func peerIdentity(transport any) string {
 	return ""
 }
 
-// ToldOf is what was told of the far end of a connection, which may be TLS inside of a tunnel; nil: nothing, or there is no tunnel.
+// PeerInfoOf returns the peer metadata of c, which is a tunnel or a TLS
+// connection inside a tunnel. It returns nil if c is not tunneled or the peer
+// sent no metadata.
 func PeerInfoOf(c any) *PeerInfo {
 	if t, ok := c.(*TLSConn); ok {
 		tunnel, ok := t.NetConn().(*tunnelConn)

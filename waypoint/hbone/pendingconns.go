@@ -8,18 +8,22 @@ import (
 	"sync/atomic"
 )
 
-// Newcomers are connections that have not had a stream yet. Each takes some 30 KiB. A client that connects to send a request opens its first stream
-// within milliseconds; one that does not could open thousands, and fill memory until they time out.
+// A PendingConnLimiter limits the number of connections that have not opened a
+// stream yet. Each takes about 30 KiB. A normal client opens its first stream
+// within milliseconds, but a misbehaving one could open thousands of
+// connections and fill memory until they time out.
 //
-// So there are at most Max of them. When one more comes, the client with the most newcomers loses its oldest. Others notice nothing. A client is an
-// address here: before the handshake nothing else is known of it.
+// When a new connection exceeds Max, the oldest pending connection of the
+// client with the most pending connections is closed. Other clients are not
+// affected. Clients are identified by IP address, because nothing else is known
+// before the handshake.
 type PendingConnLimiter struct {
-	Max     int           // at the same time; 0: any number
-	Evicted atomic.Uint64 // to make room
+	Max     int           // concurrent pending connections; 0: no limit
+	Evicted atomic.Uint64 // connections closed to stay within Max
 
 	mu      sync.Mutex
 	count   int
-	clients map[netip.Addr]*list.List // of newcomers, the oldest first
+	clients map[netip.Addr]*list.List // lists of *pendingConn, oldest first
 }
 
 type pendingConn struct {
@@ -29,7 +33,8 @@ type pendingConn struct {
 	tracked  atomic.Bool
 }
 
-// add makes c one of them, and makes room for it.
+// add registers c as pending, and evicts another pending connection if the
+// limit is exceeded.
 func (n *PendingConnLimiter) add(c net.Conn) *pendingConn {
 	w := &pendingConn{conn: c}
 	if n == nil || n.Max <= 0 {
@@ -61,12 +66,13 @@ func (n *PendingConnLimiter) add(c net.Conn) *pendingConn {
 	n.mu.Unlock()
 	if evicted != nil {
 		n.Evicted.Add(1)
-		_ = evicted.conn.Close() // who serves it sees that
+		_ = evicted.conn.Close() // its serving goroutine sees the error
 	}
 	return w
 }
 
-// leave is called with the connection's first stream, and with its end.
+// remove unregisters w. It is called when the connection opens a stream and
+// when it closes, and does nothing if w is no longer pending.
 func (n *PendingConnLimiter) remove(w *pendingConn) {
 	if !w.tracked.Load() {
 		return
@@ -78,7 +84,7 @@ func (n *PendingConnLimiter) remove(w *pendingConn) {
 	}
 }
 
-// drop takes w out of the lists. It is called with the lock held.
+// removeLocked removes w from its client's list. The caller must hold n.mu.
 func (n *PendingConnLimiter) removeLocked(w *pendingConn) {
 	w.tracked.Store(false)
 	n.count--

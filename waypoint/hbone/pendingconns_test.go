@@ -13,8 +13,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A client that opens connections without end, and says nothing on them, loses the oldest of them. Another client's stay, and so
-// do connections that have had a stream.
+// TestPendingConnFloodEvictsOnlyFlooder verifies that a client that opens many
+// idle connections loses its oldest ones. Other clients' connections, and
+// connections that have opened a stream, stay open.
 func TestPendingConnFloodEvictsOnlyFlooder(t *testing.T) {
 	t.Parallel()
 	limiter := &hbone.PendingConnLimiter{Max: 10}
@@ -30,11 +31,11 @@ func TestPendingConnFloodEvictsOnlyFlooder(t *testing.T) {
 		return c
 	}
 	open := func(c net.Conn, wanted bool) bool {
-		timeout := 5 * time.Second // less than a handshake may take
+		timeout := 5 * time.Second // less than the handshake timeout
 		if wanted {
 			timeout = 50 * time.Millisecond
 		}
-		_ = c.SetReadDeadline(time.Now().Add(timeout)) // a closed connection tells at the next read
+		_ = c.SetReadDeadline(time.Now().Add(timeout)) // the Read reports a closed connection
 		_, err := c.Read(make([]byte, 1))
 		return os.IsTimeout(err)
 	}
@@ -46,9 +47,10 @@ func TestPendingConnFloodEvictsOnlyFlooder(t *testing.T) {
 	var flood []net.Conn
 	for i := range 20 {
 		flood = append(flood, from("127.0.0.3"))
-		// From the eighth on, each takes the place of another one. So they come in this order.
+		// From the eighth connection on, each one evicts another. Wait for
+		// that, so that they are accepted in order.
 		for end := time.Now().Add(5 * time.Second); int(limiter.Evicted.Load()) < i-6 &&
-			time.Now().Before(end); { //nolint:gosec // a few
+			time.Now().Before(end); { // the count is small
 			time.Sleep(time.Millisecond)
 		}
 	}
@@ -67,7 +69,8 @@ func TestPendingConnFloodEvictsOnlyFlooder(t *testing.T) {
 		t.Error("a connection that had a stream before:", err)
 	}
 
-	// One of the crowd's address that means it is served: it is the youngest.
+	// A real request from the flooding address is served, because its
+	// connection is the newest.
 	c := tls.Client(from("127.0.0.3"), &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"h2"}})
 	h := h2.NewClient(c, h2.Options{})
 	go func() { _ = h.Serve() }()

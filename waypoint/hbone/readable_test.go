@@ -6,8 +6,10 @@ import (
 	"time"
 )
 
-// Bytes that came unasked may wait in the TLS layer, where the socket does not show them: beside the answer in one record, or in
-// a record that came with it. Taken for the answer to the next request, they would reach another client.
+// TestReadableSeesBufferedTLSData verifies that Readable detects unsolicited
+// bytes that are buffered in the TLS layer, either in the response's record or
+// in the next one. If they were mistaken for the next response, they would
+// reach another client.
 func TestReadableSeesBufferedTLSData(t *testing.T) {
 	for _, c := range []struct {
 		name   string
@@ -27,7 +29,7 @@ func TestReadableSeesBufferedTLSData(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			time.Sleep(20 * time.Millisecond) // both records are there when the first is read
+			time.Sleep(20 * time.Millisecond) // let both records arrive before reading
 			if _, err := io.ReadFull(conn, make([]byte, len("answer"))); err != nil {
 				t.Fatal(err)
 			}
@@ -38,7 +40,8 @@ func TestReadableSeesBufferedTLSData(t *testing.T) {
 	}
 }
 
-// Asking does no harm to a connection that is fine.
+// TestReadableLeavesTLSUsable verifies that calling Readable does not break a
+// healthy TLS connection.
 func TestReadableLeavesTLSUsable(t *testing.T) {
 	server, client := newTLSPair(t)
 	conn := FromNetConn(client).(*TLSConn)

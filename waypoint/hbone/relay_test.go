@@ -17,7 +17,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// relay is a proxy between two connections: every stream that comes in goes out on the other, block by block.
+// startRelay starts a proxy that forwards every stream, block by block, to an
+// echo server. It returns a client connection to the proxy and the proxy's
+// budget.
 func startRelay(t *testing.T, o h2.Options) (client *h2.Conn, budget *h2.Budget) {
 	budget = h2.NewBudget(64 << 20)
 	quiet := slog.New(slog.DiscardHandler)
@@ -68,7 +70,8 @@ func startRelay(t *testing.T, o h2.Options) (client *h2.Conn, budget *h2.Budget)
 	return run(h2.NewClient(clientEnd, o)), budget
 }
 
-// pass copies by blocks, and now and then by bytes.
+// copyMixed copies from src to dst, mostly in blocks and occasionally with
+// Read.
 func copyMixed(dst, src message.Conn) {
 	buf := make([]byte, 1000)
 	for i := 0; ; i++ {
@@ -81,7 +84,7 @@ func copyMixed(dst, src message.Conn) {
 				}
 				continue
 			}
-			_ = err // Read says it
+			_ = err // Read reports the error again
 		}
 		n, err := src.Read(buf)
 		if n > 0 {
@@ -101,14 +104,18 @@ func copyMixed(dst, src message.Conn) {
 	}
 }
 
-// Bodies arrive whole through a proxy that hands their blocks on, whatever the sizes of writes, beside streams that are given up.
+// TestRelayedBlocksArriveIntact verifies that bodies arrive intact through a
+// proxy that forwards blocks, for all write sizes and while other streams are
+// being reset.
 func TestRelayedBlocksArriveIntact(t *testing.T) {
 	client, budget := startRelay(t, h2.Options{MaxFrameSize: 1 << 20})
 	const streams, size = 12, 3 << 20
 	var all sync.WaitGroup
 	for i := range streams {
 		s, err := client.Open()
-		for errors.Is(err, h2.ErrOutputBlocked) { // by the bodies of those before: a pool would take another connection
+		// Earlier bodies are blocking the output. A pool would use another
+		// connection.
+		for errors.Is(err, h2.ErrOutputBlocked) {
 			time.Sleep(time.Millisecond)
 			s, err = client.Open()
 		}
@@ -116,7 +123,7 @@ func TestRelayedBlocksArriveIntact(t *testing.T) {
 			t.Fatal(err)
 		}
 		all.Go(func() {
-			r := rand.New(rand.NewPCG(1, uint64(i))) //nolint:gosec // repeatable
+			r := rand.New(rand.NewPCG(1, uint64(i))) // fixed seed
 			if err := s.WriteHead(&message.Head{Method: "CONNECT", Authority: "a:1"}, false); err != nil {
 				t.Error(err)
 				return
@@ -152,7 +159,8 @@ func TestRelayedBlocksArriveIntact(t *testing.T) {
 	}
 }
 
-// send writes size bytes in pieces of all sizes.
+// writeRandomChunks writes size random bytes to s in chunks of varying length,
+// and adds them to sum.
 func writeRandomChunks(s *h2.Stream, r *rand.Rand, size int, sum hash.Hash) {
 	buf := make([]byte, 100_000)
 	for i := range buf {
@@ -163,14 +171,15 @@ func writeRandomChunks(s *h2.Stream, r *rand.Rand, size int, sum hash.Hash) {
 		from := r.IntN(len(buf) - n + 1)
 		sum.Write(buf[from : from+n])
 		if _, err := s.Write(buf[from : from+n]); err != nil {
-			return // given up
+			return // the stream was reset
 		}
 		size -= n
 	}
 	_ = s.CloseWrite(nil)
 }
 
-// ReadReady does not wait, and takes nothing away from the Read after it.
+// TestReadReady verifies that ReadReady does not block, and loses no data for
+// the next Read.
 func TestReadReady(t *testing.T) {
 	server, client := newTLSPair(t)
 	buf := make([]byte, 100)

@@ -8,15 +8,19 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/sockbuf"
 )
 
-// socket is a TCP connection whose system calls the Go scheduler does not hear of (socket_linux.go).
+// A socket is a TCP connection that makes its read and write system calls
+// without notifying the Go scheduler (see socket_linux.go).
 //
-// A Go program announces a system call, since it may block: the scheduler then may give the processor to another thread, and wakes
-// the monitor thread that watches for that, if it was asleep. A read or write of a socket that does not block is over in
-// microseconds. At a low load, where the process sleeps between two requests, waking the monitor for each of them costs a sixth of
-// all processor time; under load the monitor takes the processor away in mid-write, for nothing. So these calls go to the kernel
-// directly. Waiting is done by the runtime's poller, as ever.
+// Go normally announces each system call because it may block. The scheduler
+// may then hand the P to another thread, and wakes the sysmon thread if it is
+// asleep. A non-blocking socket read or write finishes in microseconds, so this
+// is wasted effort. At low load, when the process sleeps between requests,
+// waking sysmon costs a sixth of all CPU time. At high load, sysmon needlessly
+// retakes the P in the middle of a write. Waiting for readiness still uses the
+// runtime's network poller.
 //
-// One goroutine may read while another writes; what else is true of net.TCPConn is true of it.
+// One goroutine may read while another writes. In all other respects a socket
+// behaves like a net.TCPConn.
 type socket struct {
 	*net.TCPConn
 	in, out ioState
@@ -44,7 +48,7 @@ func (s *socket) Close() error {
 	return s.TCPConn.Close()
 }
 
-// asSocket returns the socket of a TCP connection; nil: it is none.
+// asSocket returns c as a socket, or nil if c is not a TCP connection.
 func asSocket(c net.Conn) *socket {
 	switch c := c.(type) {
 	case *socket:
@@ -57,10 +61,11 @@ func asSocket(c net.Conn) *socket {
 	return nil
 }
 
-// failed is the error of a call that the runtime's poller or the kernel refused, as net.TCPConn words it.
+// opError wraps an error from the network poller or the kernel in the form that
+// net.TCPConn would return.
 func (s *socket) opError(op string, err error) error {
 	if e, ok := errors.AsType[*net.OpError](err); ok {
-		err = e.Err // of the poller: "raw-read" and the same addresses
+		err = e.Err // unwrap the poller's "raw-read" error
 	}
 	return &net.OpError{Op: op, Net: s.LocalAddr().Network(), Source: s.LocalAddr(), Addr: s.RemoteAddr(), Err: err}
 }

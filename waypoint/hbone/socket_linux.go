@@ -13,11 +13,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// transfer is one direction of a socket. What a call moves stands here while it lasts, so that no closure is made for it.
+// An ioState holds the arguments and results of the current read or write on a
+// socket, so that a call does not allocate a closure.
 type ioState struct {
-	raw      syscall.RawConn // nil: the connection is closed
+	raw      syscall.RawConn // nil if the connection is closed
 	step     func(fd uintptr) bool
-	stepOnce func(fd uintptr) bool // step, but never asks the poller to wait
+	stepOnce func(fd uintptr) bool // like step, but never waits for the poller
 	buf      []byte
 	n        int
 	err      error
@@ -26,7 +27,7 @@ type ioState struct {
 func (s *socket) init() {
 	raw, err := s.SyscallConn()
 	if err != nil {
-		return // closed already: Read and Write of net.TCPConn will say so
+		return // already closed; net.TCPConn reports that
 	}
 	s.in.raw, s.in.step = raw, s.in.read
 	s.in.stepOnce = func(fd uintptr) bool { s.in.read(fd); return true }
@@ -41,7 +42,7 @@ func (s *socket) Read(p []byte) (int, error) {
 	return s.read(p, s.in.step)
 }
 
-// readReady is a Read that returns h2.ErrNotReady instead of waiting.
+// readReady is like Read, but returns [h2.ErrNotReady] instead of blocking.
 func (s *socket) readReady(p []byte) (int, error) {
 	if s.in.raw == nil || len(p) == 0 {
 		return s.TCPConn.Read(p)
@@ -89,7 +90,8 @@ func (s *socket) Write(p []byte) (int, error) {
 	return t.n, nil
 }
 
-// read takes what has come; false: nothing has, and the poller is to wait.
+// read reads the available data from fd. It returns false if there is none,
+// which makes the poller wait.
 func (t *ioState) read(fd uintptr) bool {
 	for {
 		n, _, e := syscall.RawSyscall(syscall.SYS_READ, fd, uintptr(unsafe.Pointer(&t.buf[0])), uintptr(len(t.buf)))
@@ -109,7 +111,8 @@ func (t *ioState) read(fd uintptr) bool {
 	}
 }
 
-// write gives away what the kernel takes; false: there is more, and the poller is to wait.
+// write writes as much as the kernel accepts to fd. It returns false if data
+// remains, which makes the poller wait.
 func (t *ioState) write(fd uintptr) bool {
 	for t.n < len(t.buf) {
 		rest := t.buf[t.n:]
@@ -128,8 +131,10 @@ func (t *ioState) write(fd uintptr) bool {
 	return true
 }
 
-// roundTrip is the shortest that the kernel has seen of late (net.ipv4.tcp_min_rtt_wlen: five minutes); 0: it has none. Its average would tell sooner
-// of a path that has become longer, but load and delayed acknowledgements make that long, too.
+// minRTT returns the shortest round-trip time that the kernel has measured
+// recently (net.ipv4.tcp_min_rtt_wlen, five minutes), or 0 if there is none.
+// The average would reveal a longer path sooner, but load and delayed ACKs also
+// inflate it.
 func (s *socket) minRTT() time.Duration {
 	if s.in.raw == nil {
 		return 0
@@ -139,7 +144,7 @@ func (s *socket) minRTT() time.Duration {
 	err := s.in.raw.Control(func(fd uintptr) {
 		info, sockErr = unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
 	})
-	if err != nil || sockErr != nil || info.Min_rtt == math.MaxUint32 { // it has not measured any
+	if err != nil || sockErr != nil || info.Min_rtt == math.MaxUint32 { // no measurement yet
 		return 0
 	}
 	return time.Duration(info.Min_rtt) * time.Microsecond

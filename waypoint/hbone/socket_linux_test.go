@@ -22,7 +22,7 @@ func TestSocketReadReadyDoesNotBlock(t *testing.T) {
 	if n, err := s.Write(nil); n != 0 || err != nil {
 		t.Errorf("a write of nothing: %d, %v", n, err)
 	}
-	_, _ = peer.Write([]byte("ab")) // one segment
+	_, _ = peer.Write([]byte("ab")) // sent as one segment
 	if n, err := s.Read(p); n != 1 || err != nil {
 		t.Fatal(n, err)
 	}
@@ -43,7 +43,8 @@ func TestSocketReadReadyDoesNotBlock(t *testing.T) {
 	}
 }
 
-// Errors read like those of net.TCPConn, since they go into logs.
+// TestSocketErrorsMatchTCPConn verifies that a socket's errors have the same
+// messages as those of net.TCPConn, because they appear in logs.
 func TestSocketErrorsMatchTCPConn(t *testing.T) {
 	s, _ := newSocketPair(t)
 	_ = s.Close()
@@ -70,7 +71,7 @@ func TestRoundTripIsKernelMinRTT(t *testing.T) {
 		})
 		return rtt
 	}
-	// An acknowledgement that comes meanwhile may make it shorter.
+	// An ACK that arrives in the meantime may lower the value.
 	if before, got, after := kernel(), server.RoundTrip(), kernel(); before > 0 && (got > before || got < after) {
 		t.Errorf("%v, want %v to %v", got, after, before)
 	}

@@ -8,12 +8,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 )
 
-// transfer is nothing here: net.TCPConn does it all.
+// ioState is empty on this platform, where net.TCPConn does all I/O.
 type transfer struct{}
 
 func (s *socket) init() {}
 
-// readReady has nothing: whether the socket has is not known without waiting.
+// readReady always returns [h2.ErrNotReady], because this platform cannot check
+// for data without blocking.
 func (s *socket) readReady([]byte) (int, error) { return 0, h2.ErrNotReady }
 
 func (s *socket) minRTT() time.Duration { return 0 }

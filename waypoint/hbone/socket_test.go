@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// socketPair is a socket and the other end of its connection.
+// newSocketPair returns a socket and the other end of its loopback connection.
 func newSocketPair(t *testing.T) (*socket, *net.TCPConn) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -31,13 +31,12 @@ func newSocketPair(t *testing.T) (*socket, *net.TCPConn) {
 	return asSocket(a), b.(*net.TCPConn)
 }
 
-// A socket does what its net.TCPConn would have done.
 func TestSocketBehavesLikeTCPConn(t *testing.T) {
 	t.Run("bytes both ways, more than the kernel takes at once", func(t *testing.T) {
 		s, peer := newSocketPair(t)
 		sent := bytes.Repeat([]byte("0123456789abcdef"), 1<<18) // 4 MiB
 		go func() {
-			_, _ = io.Copy(peer, peer) // an echo
+			_, _ = io.Copy(peer, peer) // echo the data
 			_ = peer.CloseWrite()
 		}()
 		go func() {
@@ -69,7 +68,7 @@ func TestSocketBehavesLikeTCPConn(t *testing.T) {
 	t.Run("a write that waits ends with Close", func(t *testing.T) {
 		s, peer := newSocketPair(t)
 		go func() {
-			_, _ = peer.Read(make([]byte, 1)) // it has begun; nobody reads the rest
+			_, _ = peer.Read(make([]byte, 1)) // the write has started; never read the rest
 			_ = s.Close()
 		}()
 		n, err := s.Write(make([]byte, 64<<20))
@@ -100,7 +99,7 @@ func TestSocketBehavesLikeTCPConn(t *testing.T) {
 			t.Errorf("%v", err)
 		}
 		var err error
-		for range 2 { // the first may have been told of the reset
+		for range 2 { // the first write may report the reset
 			_, err = s.Write([]byte("x"))
 		}
 		if !errors.Is(err, syscall.EPIPE) {

@@ -14,17 +14,21 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// TLSConn is a TLS connection over TCP that writes many records with one system call. crypto/tls has one for each record, of
-// 16 KiB at most, and with bodies under way system calls are a third of a proxy's work.
+// A TLSConn is a TLS connection that writes several records with one system
+// call if it runs over TCP. crypto/tls makes one system call for each record of
+// at most 16 KiB, and during large transfers system calls are a third of the
+// proxy's work.
 type TLSConn struct {
 	*tls.Conn
-	batcher *recordBatcher // nil: below is not TCP, nothing is gained
+	batcher *recordBatcher // nil if the transport is not TCP
 }
 
-// TLSServer is tls.Server for a connection that writes much.
+// TLSServer is like [tls.Server], but returns a connection that batches large
+// writes.
 func TLSServer(conn net.Conn, cfg *tls.Config) *TLSConn { return newTLSConn(tls.Server, conn, cfg) }
 
-// TLSClient is tls.Client for a connection that writes much.
+// TLSClient is like [tls.Client], but returns a connection that batches large
+// writes.
 func TLSClient(conn net.Conn, cfg *tls.Config) *TLSConn { return newTLSConn(tls.Client, conn, cfg) }
 
 func newTLSConn(side func(net.Conn, *tls.Config) *tls.Conn, conn net.Conn, cfg *tls.Config) *TLSConn {
@@ -35,10 +39,12 @@ func newTLSConn(side func(net.Conn, *tls.Config) *tls.Conn, conn net.Conn, cfg *
 	return &TLSConn{Conn: side(conn, cfg)}
 }
 
-// maxRecord is the most that crypto/tls puts into a record (RFC 8446, 5.1).
+// maxRecordSize is the largest amount of plaintext that crypto/tls puts into
+// one record (RFC 8446, 5.1).
 const maxRecordSize = 16 << 10
 
-// Write writes p. One goroutine at a time may call it.
+// Write writes p, and batches its records if it needs more than one. It must
+// not be called concurrently.
 func (c *TLSConn) Write(p []byte) (int, error) {
 	if c.batcher == nil || len(p) <= maxRecordSize {
 		return c.Conn.Write(p)
@@ -47,10 +53,10 @@ func (c *TLSConn) Write(p []byte) (int, error) {
 	return int(n), err
 }
 
-// Bulk implements [h2.Bulk].
+// Bulk implements [h2.BulkTransport].
 func (c *TLSConn) SupportsBulk() bool { return c.batcher != nil }
 
-// RoundTrip implements [h2.Timed].
+// RoundTrip implements [h2.RTTReporter].
 func (c *TLSConn) RoundTrip() time.Duration {
 	if c.batcher == nil {
 		return 0
@@ -58,18 +64,19 @@ func (c *TLSConn) RoundTrip() time.Duration {
 	return c.batcher.minRTT()
 }
 
-// ReadReady implements [h2.Bulk]. Who reads calls it.
+// ReadReady implements [h2.BulkTransport]. Only the reading goroutine may call
+// it.
 func (c *TLSConn) ReadReady(p []byte) (int, error) {
 	c.batcher.nonBlocking = true
 	n, err := c.Conn.Read(p)
 	c.batcher.nonBlocking = false
-	if n > 0 && err == h2.ErrNotReady { //nolint:errorlint // the socket's, which crypto/tls does not wrap
-		err = nil // a part of an alert follows
+	if n > 0 && err == h2.ErrNotReady { //nolint:errorlint // crypto/tls does not wrap this error
+		err = nil // part of an alert follows the data
 	}
 	return n, err
 }
 
-// WriteBuffers implements [h2.Bulk].
+// WriteBuffers implements [h2.BulkTransport].
 func (c *TLSConn) WriteBuffers(bufs [][]byte) (n int64, err error) {
 	if c.batcher != nil {
 		c.batcher.beginBatch()
@@ -89,8 +96,9 @@ func (c *TLSConn) WriteBuffers(bufs [][]byte) (n int64, err error) {
 	return n, err
 }
 
-// Close is tls.Conn's: it sends close_notify, unless a Write is in progress, which it interrupts. crypto/tls does not know of a
-// Write that waits here.
+// Close sends close_notify and closes the connection. Like [tls.Conn.Close], it
+// skips the alert and interrupts a Write that is in progress. That includes a
+// blocked flush of batched records, which crypto/tls does not know about.
 func (c *TLSConn) Close() error {
 	if c.batcher != nil && c.batcher.flushing.Load() {
 		return c.batcher.socket.Close()
@@ -104,14 +112,18 @@ func (c *TLSConn) Reset(message.ResetCode) { resetConn(c.NetConn()) }
 // OnReset implements [message.Conn].
 func (c *TLSConn) OnReset(func(*message.ResetError)) {}
 
-// Readable is that of a TCP connection. Any record that waits counts. In a tunnel what TLS holds cannot be asked for, since a deadline would end that.
+// Readable reports whether the socket or the TLS layer has unread data. Any
+// pending TLS record counts. Inside a tunnel it always returns true, because
+// checking the TLS layer needs a deadline, which would reset the tunnel.
 func (c *TLSConn) Readable() bool {
 	s, ok := c.NetConn().(tcpConn)
 	return !ok || h1.Poll(s) || c.hasBufferedData()
 }
 
-// holds tells whether the TLS layer has bytes, or records, that it has taken from the socket already. It offers no way to ask but
-// to read what must not be waited for. A byte that this takes is lost, but then the connection is not used again.
+// hasBufferedData reports whether the TLS layer holds data or records that it
+// has already read from the socket. crypto/tls has no API for this, so it
+// attempts a read with an expired deadline. A byte that this read consumes is
+// lost, but the connection is then not reused.
 func (c *TLSConn) hasBufferedData() bool {
 	if c.SetReadDeadline(time.Unix(1, 0)) != nil {
 		return true
@@ -121,7 +133,7 @@ func (c *TLSConn) hasBufferedData() bool {
 	return !errors.Is(err, os.ErrDeadlineExceeded) || c.SetReadDeadline(time.Time{}) != nil
 }
 
-// NetConn returns the connection below.
+// NetConn returns the underlying connection.
 func (c *TLSConn) NetConn() net.Conn {
 	if c.batcher != nil {
 		return c.batcher.TCPConn
@@ -129,25 +141,30 @@ func (c *TLSConn) NetConn() net.Conn {
 	return c.Conn.NetConn()
 }
 
-// joinUpTo is how many bytes leave in one system call: what the kernel cuts into packets in one go (GSO).
+// maxBatchSize is the number of bytes at which a batch is written with one
+// system call. It is the amount that the kernel segments into packets at once
+// (GSO).
 const maxBatchSize = 64 << 10
 
-// recordBuffers have room for the record that goes beyond joinUpTo, with its header and tag. They hold memory, no state.
+// batchBufferPool holds buffers with space for maxBatchSize bytes plus one more
+// record, including its header and tag. The buffers carry no state between
+// uses.
 var batchBufferPool = sync.Pool{New: func() any {
 	return new(make([]byte, 0, maxBatchSize+maxRecordSize+256))
 }}
 
-// recordConn keeps the records that come between hold and flush, and sends them together. An alert or a KeyUpdate that the
-// reading side writes meanwhile keeps its place among them.
+// A recordBatcher buffers the TLS records that are written between beginBatch
+// and flush, and sends them together. An alert or KeyUpdate that the reading
+// goroutine writes in the meantime keeps its position among them.
 type recordBatcher struct {
 	*socket
 	flushing    atomic.Bool
-	nonBlocking bool // the reader does not want to wait
+	nonBlocking bool // Read returns instead of blocking
 
 	mu       sync.Mutex
 	batching bool
-	buf      *[]byte // nil when empty
-	err      error   // the socket's, for all Writes to come
+	buf      *[]byte // nil while no records are buffered
+	err      error   // sticky write error from the socket
 }
 
 func (c *recordBatcher) Read(p []byte) (int, error) {

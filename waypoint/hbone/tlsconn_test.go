@@ -20,7 +20,7 @@ func newServerTLSConfig() *tls.Config {
 	}
 }
 
-// tlsPair is a TLS connection over real sockets.
+// newTLSPair returns both ends of a TLS connection over loopback sockets.
 func newTLSPair(t *testing.T) (server, client *TLSConn) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -34,7 +34,7 @@ func newTLSPair(t *testing.T) (server, client *TLSConn) {
 	}
 	client = TLSClient(raw, &tls.Config{
 		InsecureSkipVerify: true, MinVersion: tls.VersionTLS13,
-	}) //nolint:gosec // whom it talks to is not the question
+	}) // the peer's identity is irrelevant here
 	accepted, err := l.Accept()
 	if err != nil {
 		t.Fatal(err)
@@ -52,7 +52,8 @@ func newTLSPair(t *testing.T) (server, client *TLSConn) {
 	return server, client
 }
 
-// What is written arrives whole and in order, whatever the sizes, in both directions at once.
+// TestRecordsArriveInOrder verifies that writes of various sizes arrive
+// complete and in order, in both directions concurrently.
 func TestRecordsArriveInOrder(t *testing.T) {
 	server, client := newTLSPair(t)
 	sizes := []int{
@@ -97,12 +98,13 @@ func TestRecordsArriveInOrder(t *testing.T) {
 	}
 }
 
-// A Write that waits for a peer which does not read is interrupted by Close, and fails.
+// TestCloseInterruptsWrite verifies that Close makes a Write fail that is
+// blocked on a peer that does not read.
 func TestCloseInterruptsWrite(t *testing.T) {
 	server, _ := newTLSPair(t)
 	wrote := make(chan error, 1)
 	go func() {
-		big := make([]byte, 4*maxRecordSize) // waits in flush: too little to be sent before
+		big := make([]byte, 4*maxRecordSize) // less than a batch, so it blocks in flush
 		for {
 			if _, err := server.Write(big); err != nil {
 				wrote <- err
@@ -120,7 +122,7 @@ func TestCloseInterruptsWrite(t *testing.T) {
 		time.Sleep(time.Millisecond)
 	}
 	began := time.Now()
-	_ = server.Close() // its error is the interruption's
+	_ = server.Close() // may fail because of the interruption
 	select {
 	case err := <-wrote:
 		if err == nil {
@@ -137,7 +139,8 @@ func TestCloseInterruptsWrite(t *testing.T) {
 	}
 }
 
-// The connection below is the socket itself, so that Reset and Readable find it.
+// TestNetConnIsTheSocket verifies that NetConn returns the TCP connection
+// itself, which Reset and Readable need.
 func TestNetConnIsTheSocket(t *testing.T) {
 	server, client := newTLSPair(t)
 	if _, ok := server.NetConn().(*net.TCPConn); !ok {
@@ -146,12 +149,13 @@ func TestNetConnIsTheSocket(t *testing.T) {
 	c := FromNetConn(client)
 	c.Reset(0)
 	if _, err := server.Read(make([]byte, 1)); err == nil ||
-		err == io.EOF { //nolint:errorlint // io.EOF is what it must not be
+		err == io.EOF { //nolint:errorlint // a reset must not look like EOF
 		t.Errorf("after a reset the peer reads %v", err)
 	}
 }
 
-// Records that are held leave together: when they fill a system call, and with the flush. Others leave at once.
+// TestRecordBatcherFlushPoints verifies that batched records are sent when the
+// batch is full or flushed, and that other records are sent immediately.
 func TestRecordBatcherFlushPoints(t *testing.T) {
 	s, peer := newSocketPair(t)
 	_ = peer.SetReadDeadline(time.Now().Add(30 * time.Second))
@@ -186,7 +190,8 @@ func TestRecordBatcherFlushPoints(t *testing.T) {
 	}
 }
 
-// Bytes that were only held have not been written: the error of the flush is the caller's, and so it is for all writes to come.
+// TestFlushErrorIsSticky verifies that batched bytes do not count as written if
+// the flush fails, and that all later writes fail too.
 func TestFlushErrorIsSticky(t *testing.T) {
 	for name, write := range map[string]func(*TLSConn) (int64, error){
 		"Write": func(c *TLSConn) (int64, error) {
@@ -224,7 +229,8 @@ func TestWriteBuffers(t *testing.T) {
 	}
 }
 
-// Close says close_notify, by which the peer tells an end from a connection that was cut.
+// TestCloseSendsCloseNotify verifies that Close sends the alert by which the
+// peer distinguishes a clean close from a truncated connection.
 func TestCloseSendsCloseNotify(t *testing.T) {
 	server, client := newTLSPair(t)
 	_ = server.Close()

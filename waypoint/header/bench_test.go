@@ -2,7 +2,8 @@ package header
 
 import "testing"
 
-// The names of a request and its answer: most are well known.
+// BenchmarkLookup looks up the header names of a typical request and response,
+// most of which are well known.
 func BenchmarkLookup(b *testing.B) {
 	list := []string{
 		"host", "user-agent", "accept", "x-request-id", "content-length", "x-envoy-original-path", "date", "server",

@@ -1,38 +1,47 @@
 package header
 
-// Case says how the names of fields are written in HTTP/1.1 (http_protocol_options.header_key_format). The zero value: in lower case, as
-// everywhere else. Names mean the same in any case (RFC 9110, 5.1), but there are old clients and servers that need "X-Foo" as written.
+// CaseFormat configures the letter case of header names in HTTP/1.1
+// (http_protocol_options.header_key_format). The zero value selects lower case.
+// Header names are case-insensitive (RFC 9110, 5.1), but some old clients and
+// servers need "X-Foo" exactly as it was sent.
 type CaseFormat struct {
-	// Keep makes heads that come remember how their names were written; whoever sends such a head on writes them so (preserve_case).
-	// ProperAdded: names that it did not have are written Like-This.
+	// If Preserve is true, received messages record the original case of their
+	// header names, and are forwarded with that case (preserve_case). If
+	// ProperCaseAdded is also true, headers that are added later are written
+	// Like-This.
 	Preserve, ProperCaseAdded bool
-	// Proper writes names Like-This in heads that remember nothing (proper_case_words).
+	// If ProperCase is true, names are written Like-This in messages that did
+	// not record their original case (proper_case_words).
 	ProperCase bool
 }
 
-// Spelling is how the names of one head are written in HTTP/1.1. nil: in lower case. It is not changed once it is made, so copies of a head
-// may share it.
+// A NameCasing holds the letter case in which the header names of one message
+// are written in HTTP/1.1. A nil NameCasing selects lower case. It is immutable
+// once built, so copies of a message may share it.
 type NameCasing struct {
-	original   map[string]string // by the name in lower case
-	properCase bool              // the others are written Like-This
+	original   map[string]string // keyed by lower-case name
+	properCase bool              // write other names Like-This
 }
 
-// ProperCase writes all names Like-This.
+// ProperCase is a [NameCasing] that writes all names Like-This.
 var ProperCase = &NameCasing{properCase: true}
 
-// NewSpelling makes an empty Spelling. properOthers: names that are not in it are written Like-This, and not in lower case.
+// NewNameCasing returns an empty NameCasing. Names that are not added to it are
+// written Like-This if properOthers is true, and in lower case otherwise.
 func NewNameCasing(properOthers bool) *NameCasing {
 	return &NameCasing{original: map[string]string{}, properCase: properOthers}
 }
 
-// Add notes how a name was written. Of a name that comes twice the first form counts, as in Envoy.
+// Add records that the name lower was received as written. As in Envoy, the
+// first form of a repeated name is used.
 func (s *NameCasing) Add(lower, written string) {
 	if _, ok := s.original[lower]; !ok {
 		s.original[lower] = written
 	}
 }
 
-// Of returns a name, given in lower case, as it is to be written.
+// Format returns the lower-case header name in the case in which it must be
+// written.
 func (s *NameCasing) Format(name string) string {
 	if s == nil {
 		return name

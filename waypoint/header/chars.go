@@ -2,7 +2,8 @@ package header
 
 import "encoding/binary"
 
-// lower maps the bytes that a field name may have (RFC 9110, 5.6.2: token) to lower case, every other byte to 0.
+// tokenToLower maps each byte that is valid in a header name (RFC 9110, 5.6.2:
+// token) to its lower-case form, and every other byte to 0.
 var tokenToLower = func() (t [256]byte) {
 	for c := byte('a'); c <= 'z'; c++ {
 		t[c], t[c-'a'+'A'] = c, c
@@ -13,10 +14,10 @@ var tokenToLower = func() (t [256]byte) {
 	return t
 }()
 
-// Lower returns a byte of a name in lower case; 0: no name has it.
+// ToLower returns c in lower case, or 0 if c is not valid in a header name.
 func ToLower(c byte) byte { return tokenToLower[c] }
 
-// ValidName tells whether name is a field name in lower case.
+// ValidName reports whether name is a valid lower-case header name.
 func ValidName(name string) bool {
 	for i := 0; i < len(name); i++ {
 		if c := name[i]; tokenToLower[c] != c || c == 0 {
@@ -26,7 +27,8 @@ func ValidName(name string) bool {
 	return name != ""
 }
 
-// ValidToken is ValidName for any case, as of a method.
+// ValidToken reports whether s is a valid HTTP token, such as a method. Unlike
+// [ValidName], it allows upper-case letters.
 func ValidToken(s string) bool {
 	for i := 0; i < len(s); i++ {
 		if tokenToLower[s[i]] == 0 {
@@ -41,8 +43,10 @@ const (
 	byteHighBits = 0x8080808080808080
 )
 
-// ValidValue tells whether b is a legal field value: no control character but the tab (RFC 9110, 5.5; obs-text passes, as in
-// Envoy). Eight bytes at a time, because most of a head is values.
+// ValidValue reports whether b is a valid header value, which has no control
+// characters other than tab (RFC 9110, 5.5). As in Envoy, obs-text is allowed.
+// It checks eight bytes at a time, because values make up most of a header
+// block.
 func ValidValue(b []byte) bool {
 	for ; len(b) >= 8; b = b[8:] {
 		x := binary.LittleEndian.Uint64(b)
@@ -63,7 +67,8 @@ func validValueBytes(b []byte) bool {
 	return true
 }
 
-// ParseLength reads a content-length: digits only, below 2^63.
+// ParseContentLength parses a Content-Length value. It returns false unless s
+// consists only of digits and is less than 2^63.
 func ParseContentLength(s string) (int64, bool) {
 	if s == "" || len(s) > 19 {
 		return 0, false
@@ -78,7 +83,8 @@ func ParseContentLength(s string) (int64, bool) {
 	return int64(n), n < 1<<63
 }
 
-// Unhex is the value of a hexadecimal digit; 16: it is none.
+// Unhex returns the value of the hexadecimal digit c, or 16 if c is not a
+// hexadecimal digit.
 func Unhex(c byte) byte {
 	switch {
 	case '0' <= c && c <= '9':

@@ -1,17 +1,21 @@
-// Package header holds the fields of an HTTP message as the data path sees them.
+// Package header stores the headers of an HTTP message for the data path.
 //
-// A field's name is lower-case, whatever its case was on the wire (RFC 9110, 5.1: names ignore case; RFC 9113, 8.2:
-// HTTP/2 sends them in lower case). Names that the proxy itself looks at resolve to a small integer, an [ID], once, when the
-// message is parsed; a filter then finds a field by comparing bytes, not strings.
+// Header names are always lower-case, regardless of their case on the wire.
+// Names are case-insensitive (RFC 9110, 5.1), and HTTP/2 sends them in lower
+// case (RFC 9113, 8.2). A name that the proxy itself uses is resolved to a
+// small integer, an [ID], when the message is parsed. A filter can then find
+// the header by comparing one byte instead of a string.
 //
-// Fields keep their order and their repetitions. Two lines of one name stay two lines: joining them with a comma is what made
-// CVE-2026-26308 possible, so whoever needs one value says by which rule the values become one.
+// Headers keep their order, and repeated headers stay separate. Joining
+// repeated headers with a comma is what made CVE-2026-26308 possible, so a
+// caller that needs a single value must choose how to combine them.
 //
-// Lifetime: names and values are substrings of one string that the codec made of the whole head, so a kept value keeps that
-// string alive (at most the header list limit) and nothing else. A [Fields] is reused for the next message of its connection:
-// do not keep the Fields, keep the strings.
+// Names and values are substrings of one string that the codec builds from the
+// whole header block. Retaining a value keeps only that string alive, and its
+// size is bounded by the header list limit. A [Fields] is reused for the next
+// message on its connection, so callers may retain the strings but not the
+// Fields.
 //
-// Nothing here is safe for concurrent use; a message head belongs to one goroutine at a time.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// The types in this package are not safe for concurrent use. The headers of a
+// message belong to one goroutine at a time.
 package header

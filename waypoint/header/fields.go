@@ -1,38 +1,43 @@
 package header
 
-// Field is one line of a head or of trailers. Name is lower-case; ID is Lookup(Name).
+// A Field is one header or trailer line. Name is lower-case, and ID is
+// Lookup(Name).
 type Field struct {
 	Name  string
 	Value string
 	ID    ID
 }
 
-// is tells whether a line has the name, whose ID is given.
+// hasName reports whether f has the given name. id must be Lookup(name).
 func (f *Field) hasName(id ID, name string) bool {
 	return f.ID == id && (id != Other || f.Name == name)
 }
 
-// Framing tells whether a line is one that codecs never write as it is, since it is about one connection or says what Head.Authority does. Of TE only
-// "trailers" passes (RFC 9110, 7.6.1; RFC 9113, 8.2.2).
+// IsConnectionSpecific reports whether f is a header that codecs never forward
+// unchanged, because it applies to a single connection or duplicates
+// Head.Authority. TE is forwarded only with the value "trailers" (RFC 9110,
+// 7.6.1; RFC 9113, 8.2.2).
 func (f *Field) IsConnectionSpecific() bool {
 	const framing IDSet = 1<<Host | 1<<Connection | 1<<KeepAlive | 1<<ProxyConnection | 1<<TransferEncoding | 1<<Upgrade
 	return framing.Has(f.ID) || f.ID == TE && f.Value != "trailers"
 }
 
-// Fields is an ordered list of fields. The zero value is empty and ready for use.
+// Fields is an ordered list of headers. The zero value is empty and ready for
+// use.
 type Fields struct {
 	list []Field
-	// some has the bits of the well-known names that the list has. A request is asked for some forty names and has five: most
-	// questions end here.
+	// presentIDs contains the IDs that occur in list. The proxy looks up about
+	// forty names in a request that typically has five of them, so most lookups
+	// need not scan the list.
 	presentIDs IDSet
 }
 
-// Set is a set of well-known names.
+// An IDSet is a set of well-known header names.
 type IDSet uint64
 
-const _ = uint(64 - idCount) // no more names than bits
+const _ = uint(64 - idCount) // fails to compile if IDs outnumber bits
 
-// SetOf makes a set.
+// NewIDSet returns the set that contains ids.
 func NewIDSet(ids ...ID) (s IDSet) {
 	for _, id := range ids {
 		s.add(id)
@@ -40,27 +45,30 @@ func NewIDSet(ids ...ID) (s IDSet) {
 	return s
 }
 
-// Has tells whether a name is in the set.
-func (s IDSet) Has(id ID) bool { return s&(1<<(id&63)) != 0 } // the mask tells the compiler what we know
+// Has reports whether s contains id.
+func (s IDSet) Has(id ID) bool { return s&(1<<(id&63)) != 0 } // the mask avoids a shift range check
 func (s *IDSet) add(id ID)     { *s |= 1 << (id & 63) }
 func (s *IDSet) remove(id ID)  { *s &^= 1 << (id & 63) }
 
-// Reset empties f and keeps its memory for the next message. What was put in is released to the collector.
+// Reset clears f and keeps its memory for the next message. The old names and
+// values can then be garbage collected.
 func (f *Fields) Reset() {
 	clear(f.list)
 	f.list, f.presentIDs = f.list[:0], 0
 }
 
-// Len is the number of lines, repetitions included.
+// Len returns the number of header lines, including repeated names.
 func (f *Fields) Len() int { return len(f.list) }
 
-// At returns line i. Its value may be changed, its name may not.
+// At returns the i-th header line. The caller may change its value but not its
+// name.
 func (f *Fields) At(i int) *Field { return &f.list[i] }
 
-// All returns the lines in order. The slice is f's own: it is valid until f is changed, and as with At only values may be.
+// All returns the header lines in order. The slice belongs to f and is valid
+// until f is modified. The caller may change values but not names.
 func (f *Fields) All() []Field { return f.list }
 
-// Lines calls yield with each line in order, until yield returns false.
+// Lines calls yield for each header line in order, until yield returns false.
 func (f *Fields) Lines(yield func(name, value string) bool) {
 	for i := range f.list {
 		if !yield(f.list[i].Name, f.list[i].Value) {
@@ -69,20 +77,20 @@ func (f *Fields) Lines(yield func(name, value string) bool) {
 	}
 }
 
-// Append adds a line at the end. name must be lower-case.
+// Append adds a header at the end of f. name must be lower-case.
 func (f *Fields) Append(name, value string) {
 	id := Lookup(name)
 	f.presentIDs.add(id)
 	f.list = append(f.list, Field{Name: name, Value: value, ID: id})
 }
 
-// AppendID adds a line whose name is well known.
+// AppendID adds a well-known header at the end of f.
 func (f *Fields) AppendID(id ID, value string) {
 	f.presentIDs.add(id)
 	f.list = append(f.list, Field{Name: namesByID[id], Value: value, ID: id})
 }
 
-// Value returns the value of the first line of a well-known name, "" if there is none.
+// Value returns the first value of a well-known header, or "" if it is absent.
 func (f *Fields) Value(id ID) string {
 	if !f.presentIDs.Has(id) {
 		return ""
@@ -95,23 +103,25 @@ func (f *Fields) Value(id ID) string {
 	return ""
 }
 
-// First is Value, and whether the name is there: a value may be empty.
+// First is like [Fields.Value], but also reports whether the header is present,
+// because a value may be empty.
 func (f *Fields) First(id ID) (value string, ok bool) { return f.Value(id), f.presentIDs.Has(id) }
 
-// Has tells whether a line of a well-known name is there.
+// Has reports whether f contains the well-known header id.
 func (f *Fields) Has(id ID) bool { return f.presentIDs.Has(id) }
 
-// HasAny tells whether a line of any of the names is there.
+// HasAny reports whether f contains any of the headers in names.
 func (f *Fields) HasAny(names IDSet) bool { return f.presentIDs&names != 0 }
 
-// Take removes every line of a well-known name, and returns the value of the first; "" if there is none.
+// Take removes all values of a well-known header and returns the first, or ""
+// if the header is absent.
 func (f *Fields) Take(id ID) string {
 	v := f.Value(id)
 	f.Del(id)
 	return v
 }
 
-// Count is the number of lines of a well-known name.
+// Count returns the number of lines that f has for a well-known header.
 func (f *Fields) Count(id ID) int {
 	if !f.presentIDs.Has(id) {
 		return 0
@@ -125,7 +135,8 @@ func (f *Fields) Count(id ID) int {
 	return n
 }
 
-// Nth returns the value of line i (from 0) among the lines called name (lower-case).
+// Nth returns the i-th value (counting from 0) of the named header. name must
+// be lower-case.
 func (f *Fields) Nth(name string, i int) (value string, ok bool) {
 	id := Lookup(name)
 	if !f.presentIDs.Has(id) {
@@ -144,7 +155,8 @@ func (f *Fields) Nth(name string, i int) (value string, ok bool) {
 	return "", false
 }
 
-// Joined returns the values of all lines called name (lower-case), joined by commas.
+// Joined returns all values of the named header, joined by commas. name must be
+// lower-case.
 func (f *Fields) Joined(name string) (value string, ok bool) {
 	id := Lookup(name)
 	if !f.presentIDs.Has(id) {
@@ -162,14 +174,15 @@ func (f *Fields) Joined(name string) (value string, ok bool) {
 	return value, ok
 }
 
-// Get returns the first value of name (lower-case).
+// Get returns the first value of the named header. name must be lower-case.
 func (f *Fields) Get(name string) (value string, ok bool) { return f.Nth(name, 0) }
 
-// Set makes value the only value of a well-known name: the first line is overwritten in place, others are removed; without a
-// line, one is added at the end.
+// Set makes value the only value of a well-known header. It overwrites the
+// first existing line in place and removes the rest. If the header is absent,
+// Set appends it.
 func (f *Fields) Set(id ID, value string) { f.set(id, namesByID[id], value) }
 
-// SetName is [Fields.Set] for any lower-case name.
+// SetName is like [Fields.Set], but accepts any lower-case name.
 func (f *Fields) SetName(name, value string) { f.set(Lookup(name), name, value) }
 
 func (f *Fields) set(id ID, name, value string) {
@@ -186,7 +199,7 @@ func (f *Fields) set(id ID, name, value string) {
 	f.list = append(f.list, Field{Name: name, Value: value, ID: id})
 }
 
-// Del removes every line of a well-known name.
+// Del removes all values of a well-known header.
 func (f *Fields) Del(id ID) {
 	if !f.presentIDs.Has(id) {
 		return
@@ -200,7 +213,7 @@ func (f *Fields) Del(id ID) {
 	}
 }
 
-// DelName removes every line of a lower-case name.
+// DelName removes all values of the named header. name must be lower-case.
 func (f *Fields) DelName(name string) {
 	if id := Lookup(name); id != Other {
 		f.Del(id)
@@ -209,7 +222,7 @@ func (f *Fields) DelName(name string) {
 	f.deleteFrom(0, func(e *Field) bool { return e.Name == name })
 }
 
-// DelFunc removes the lines for which drop says so.
+// DelFunc removes the header lines for which drop returns true.
 func (f *Fields) DelFunc(drop func(*Field) bool) {
 	f.deleteFrom(0, drop)
 	f.presentIDs = 0
@@ -230,12 +243,13 @@ func (f *Fields) deleteFrom(i int, drop func(*Field) bool) {
 	f.list = f.list[:w]
 }
 
-// CopyFrom makes f hold what src holds, in f's own list.
+// CopyFrom replaces the contents of f with a copy of src, reusing the memory of
+// f.
 func (f *Fields) CopyFrom(src *Fields) {
 	f.list, f.presentIDs = append(f.list[:0], src.list...), src.presentIDs
 }
 
-// Clone returns a copy with no more memory than its lines take.
+// Clone returns a copy of f that has no spare capacity.
 func (f *Fields) Clone() Fields {
 	if len(f.list) == 0 {
 		return Fields{}

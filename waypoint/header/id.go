@@ -1,10 +1,11 @@
 package header
 
-// ID is the number of a well-known field name. [Other] means: compare the name.
+// An ID identifies a well-known header name. All other names have the ID
+// [Other] and must be compared as strings.
 type ID uint8
 
-// The names that the proxy itself reads or writes. The order carries no meaning; a new name needs its line here and in
-// [names].
+// The IDs of the headers that the proxy itself reads or writes. Their order has
+// no meaning. A new ID also needs an entry in namesByID.
 const (
 	Other ID = iota
 	Host
@@ -122,8 +123,10 @@ var namesByID = [idCount]string{
 	Forwarded:                       "forwarded",
 }
 
-// slots has each ID where its name's [slot] says, or in the next one that was free. Three in four are empty, so that a name that is not
-// well known is mostly told by one look at these 256 bytes, which all requests keep in the cache.
+// idTable is an open-addressing hash table of IDs, indexed by hashName and
+// probed linearly. Three quarters of the slots are empty, so one probe usually
+// shows that a name is not well known. The table has only 256 bytes and is used
+// by every request, so it stays in the CPU cache.
 var idTable = func() (t [256]ID) {
 	for id, name := range namesByID {
 		if name == "" {
@@ -138,18 +141,20 @@ var idTable = func() (t [256]ID) {
 	return t
 }()
 
-// slot mixes a name's length and its last four letters: names often begin alike ("x-envoy-"), but hardly ever end alike.
+// hashName hashes the length and the last four bytes of name. Header names
+// often share a prefix ("x-envoy-"), but rarely a suffix.
 func hashName(name string) uint8 {
 	n := len(name)
 	if n < 4 {
-		return uint8(n) //nolint:gosec // below 4
+		return uint8(n)
 	}
 	tail := uint32(name[n-1]) | uint32(name[n-2])<<8 | uint32(name[n-3])<<16 | uint32(name[n-4])<<24
 	return uint8((tail +
-		uint32(n)) * 0x9e3779b1 >> 24) //nolint:gosec // a hash takes what there is; the multiplier is Fibonacci's
+		uint32(n)) * 0x9e3779b1 >> 24) // Fibonacci hashing; overflow is intended
 }
 
-// Lookup returns the ID of a lower-case name, or [Other].
+// Lookup returns the ID of a lower-case header name, or [Other] if the name is
+// not well known.
 func Lookup(name string) ID {
 	for i := hashName(name); ; i++ {
 		if id := idTable[i]; id == Other || namesByID[id] == name {

@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// Whatever is done to Fields, it answers as a plain list of lines would.
+// TestFieldsMatchesSliceModel applies random operations to a Fields and to a
+// plain slice of headers, and verifies that all lookups agree.
 func TestFieldsMatchesSliceModel(t *testing.T) {
 	type line struct{ name, value string }
 	ids := []ID{Host, Cookie, Date, XRequestID, Forwarded}

@@ -3,8 +3,8 @@
 //
 // Istio's standard metrics cannot provide this, because they label a request
 // with its backend and not with the Service that the client called. A request
-// costs one atomic addition and no allocation. Only Services with recent traffic
-// use memory, and no timer runs while there are none.
+// costs one atomic addition and no allocation. Only Services with recent
+// traffic use memory, and no timer runs while there are none.
 package history
 
 import (
@@ -21,20 +21,21 @@ const (
 	Step = 5 * time.Second
 	// Length is the number of points per Service, which cover 15 minutes.
 	Length = 180
-	// maxServices limits memory use to about 20 MB. Further Services have no history
-	// until others become idle.
+	// maxServices limits memory use to about 20 MB. Further Services have no
+	// history until others become idle.
 	maxServices = 5000
 )
 
-// A Point summarizes the requests and TCP sessions that completed in one [Step].
+// A Point summarizes the requests and TCP sessions that completed in one
+// [Step].
 type Point struct {
 	// Requests includes Errors and Denied.
 	Requests uint32 `json:"requests,omitempty"`
 	Errors   uint32 `json:"errors,omitempty"`
 	Denied   uint32 `json:"denied,omitempty"`
 	// P99 is the 99th percentile of the duration in microseconds, or 0 if no
-	// request was allowed. It is up to 25% too high. It excludes denied requests and
-	// TCP sessions.
+	// request was allowed. It is up to 25% too high. It excludes denied
+	// requests and TCP sessions.
 	P99 uint32 `json:"p99_us,omitempty"`
 }
 
@@ -42,8 +43,8 @@ type Point struct {
 type Series struct {
 	// Points are in chronological order, and the last one ends at [Report.End].
 	Points []Point `json:"points"`
-	// Changes are the times at which the Service's routes, policies or endpoints
-	// changed, at most one per step.
+	// Changes are the times at which the Service's routes, policies or
+	// endpoints changed, at most one per step.
 	Changes []time.Time `json:"changes,omitempty"`
 }
 
@@ -59,8 +60,8 @@ type Report struct {
 }
 
 // A Recorder collects the history of all Services. The zero value is ready to
-// use, and its methods are safe for concurrent use. Observe does nothing on a nil
-// Recorder.
+// use, and its methods are safe for concurrent use. Observe does nothing on a
+// nil Recorder.
 type Recorder struct {
 	mu       sync.Mutex
 	services map[string]*service
@@ -70,8 +71,8 @@ type Recorder struct {
 	closed   bool
 }
 
-// Observe records a completed request or TCP session. The caller passes the same
-// handle for all records of one filter chain.
+// Observe records a completed request or TCP session. The caller passes the
+// same handle for all records of one filter chain.
 func (h *Recorder) Observe(handle *Handle, r *telemetry.Record) {
 	if h == nil {
 		return
@@ -94,8 +95,8 @@ func hostOf(name string) string {
 	return ""
 }
 
-// lookUp returns the counters for a filter chain, and starts sampling if they are
-// the first.
+// lookUp returns the counters for a filter chain, and starts sampling if they
+// are the first.
 func (h *Recorder) lookUp(chain string) *service {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -124,7 +125,8 @@ func (h *Recorder) sample() {
 	defer h.mu.Unlock()
 	h.end = h.end.Add(Step)
 	for host, s := range h.services {
-		// Retiring the shared counters lets their chains look for a free slot again.
+		// Retiring the shared counters lets their chains look for a free slot
+		// again.
 		if s.sample(); s.idleSteps >= Length || host == "" && len(h.services) < maxServices {
 			s.retired.Store(true)
 			delete(h.services, host)

@@ -32,7 +32,8 @@ func TestPointsSummarizeEachStep(t *testing.T) {
 		denied := request(cartChain, 403, time.Hour)
 		denied.Authz.Verdict = &telemetry.Verdict{}
 		h.Observe(&handle, denied)
-		h.Observe(&handle, &telemetry.Record{FilterChain: cartChain, Duration: telemetry.Took(time.Hour)}) // TCP
+		// TCP.
+		h.Observe(&handle, &telemetry.Record{FilterChain: cartChain, Duration: telemetry.Took(time.Hour)})
 		time.Sleep(Step + time.Second)
 		h.MarkChange("inbound-vip|80|http/v2|cart")
 		h.MarkChange(cartChain)

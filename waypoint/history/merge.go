@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// Merge combines the reports of several replicas. It adds their counts and takes
-// the highest P99. Replicas sample at different moments, so their points are
-// aligned to within one step.
+// Merge combines the reports of several replicas. It adds their counts and
+// takes the highest P99. Replicas sample at different moments, so their points
+// are aligned to within one step.
 func Merge(reports []Report) *Report {
 	merged := &Report{StepSeconds: Step.Seconds(), Services: map[string]Series{}}
 	for _, r := range reports {

@@ -28,7 +28,8 @@ type service struct {
 	// retired is set when the Recorder drops the Service.
 	retired atomic.Bool
 
-	// Each record increments exactly one counter. The first index is 1 for errors.
+	// Each record increments exactly one counter. The first index is 1 for
+	// errors.
 	requests [2][numBuckets]atomic.Uint32
 	sessions [2]atomic.Uint32
 	denied   atomic.Uint32

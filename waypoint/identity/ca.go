@@ -25,33 +25,45 @@ import (
 )
 
 const (
-	// caTries and caBackoff are Istio's: five attempts, from 100 ms doubling with 10 % jitter.
+	// caMaxAttempts, caInitialBackoff and caJitter match Istio's CA client. It
+	// makes five attempts, with a delay that starts at 100 ms and doubles, with
+	// 10% jitter.
 	caMaxAttempts    = 5
 	caInitialBackoff = 100 * time.Millisecond
 	caJitter         = 0.1
-	// caTimeout bounds one attempt. istiod answers in milliseconds, but an external signer may wait for somebody to approve a
-	// CertificateSigningRequest. Istio's agent waits without a limit. A CA whose host has gone is noticed earlier, by TCP's keepalive;
-	// this limit is for one that has forgotten the request.
+	// caTimeout limits one call to the CA. istiod responds within milliseconds,
+	// but an external signer may wait for manual approval of a
+	// CertificateSigningRequest. Istio's agent waits without a limit. TCP
+	// keepalive detects an unreachable CA sooner, so this timeout only covers a
+	// CA that has lost the request.
 	caTimeout = 10 * time.Minute
-	// caSlow is when the log says that the CA is still waited for.
+	// caSlowLogDelay is how long a call to the CA may take before the proxy
+	// logs that it is still waiting.
 	caSlowLogDelay = 15 * time.Second
-	// plaintextPort is istiod's port without TLS; only an explicit CA_ADDR leads there.
+	// caPlaintextPort is the port on which istiod serves without TLS. It is
+	// used only if CA_ADDR specifies it.
 	caPlaintextPort = "15010"
 )
 
-// retriable are the codes on which Istio's CA client tries again at once. Others, a refused token for
-// one, wait for the slower outer loop.
+// retriableCodes are the gRPC status codes that Istio's CA client retries
+// quickly. Other errors, such as a rejected token, are retried by the slower
+// loop in [csrSource.Run].
 var retriableCodes = []codes.Code{
 	codes.Canceled, codes.DeadlineExceeded, codes.ResourceExhausted, codes.Aborted, codes.Internal, codes.Unavailable,
 }
 
-// issued is what the CA returned.
+// issuedCerts holds the certificate chain and the root bundle that the CA
+// returned.
 type issuedCerts struct {
 	chain, root []byte // PEM
 }
 
-// sign sends one certificate request, with quick retries. Each call dials anew: renewals are hours
-// apart, istiod closes idle connections, and so the root file and the token are read when they are used.
+// requestCertificate sends csr to the CA and returns the issued certificates.
+// It retries transient errors with short delays.
+//
+// Each call opens a new connection, because renewals are hours apart and istiod
+// closes idle connections. The root file and the token are therefore read each
+// time they are used.
 func (c *csrSource) requestCertificate(ctx context.Context, csr []byte) (*issuedCerts, error) {
 	creds, err := c.transportCredentials()
 	if err != nil {
@@ -62,7 +74,7 @@ func (c *csrSource) requestCertificate(ctx context.Context, csr []byte) (*issued
 	if err != nil {
 		return nil, fmt.Errorf("CA address %q: %w", c.Address, err)
 	}
-	defer func() { _ = conn.Close() }() // nothing is lost by a failing close
+	defer func() { _ = conn.Close() }() // a close error is harmless
 	client := securityv1.NewIstioCertificateServiceClient(conn)
 	req := &securityv1.IstioCertificateRequest{Csr: string(csr), ValidityDuration: int64(c.TTL / time.Second)}
 	if c.CertSigner != "" {
@@ -96,7 +108,8 @@ func (c *csrSource) callCA(
 		err = nil
 	}
 	if err != nil {
-		// The kubelet writes the token; until it has, this is no reason to give up. Unavailable retries.
+		// The kubelet may not have written the token yet. Return Unavailable so
+		// that the call is retried.
 		return nil, status.Errorf(codes.Unavailable, "reading the service account token: %v", err)
 	}
 	if t := strings.TrimSpace(string(token)); t != "" {
@@ -116,7 +129,9 @@ func (c *csrSource) callCA(
 	return resp, err
 }
 
-// splitChain reads the CA's answer: leaf, intermediates…, and as the last element the root bundle.
+// parseCAResponse splits the PEM elements of a CA response into the certificate
+// chain and the root bundle. The response holds the leaf, any intermediates
+// and, as its last element, the root bundle.
 func parseCAResponse(chain []string) (*issuedCerts, error) {
 	if len(chain) < 2 {
 		return nil, fmt.Errorf(
@@ -125,7 +140,9 @@ func parseCAResponse(chain []string) (*issuedCerts, error) {
 	return &issuedCerts{chain: joinPEM(chain[:len(chain)-1]), root: []byte(chain[len(chain)-1])}, nil
 }
 
-// transport returns TLS towards the CA, verified against the root file, or plaintext on port 15010.
+// transportCredentials returns the credentials for connecting to the CA. They
+// use TLS, verified against the root file or the system roots. On port 15010,
+// the connection is plaintext.
 func (c *csrSource) transportCredentials() (credentials.TransportCredentials, error) {
 	if c.port == caPlaintextPort {
 		c.log.Warn("connecting to the CA without TLS, which exposes the service account token; use port 15012",
@@ -150,8 +167,13 @@ func (c *csrSource) transportCredentials() (credentials.TransportCredentials, er
 	return credentials.NewTLS(cfg), nil
 }
 
-// rootFile picks the root to verify the CA with: CA_ROOT_CA, else the mounted ./var/run/secrets/istio/root-cert.pem. A root in
-// ./etc/certs is for istiod's xDS and for peers, as in Istio's agent: who mounts certificates there has another CA.
+// caRootFile returns the path of the root certificate that verifies the CA. It
+// is CA_ROOT_CA if that is set, and ./var/run/secrets/istio/root-cert.pem
+// otherwise.
+//
+// As in Istio's agent, a root in ./etc/certs is used only for istiod's xDS
+// server and for peers. Certificates that are mounted there are issued by a
+// different CA.
 func (c *csrSource) caRootFile() (string, error) {
 	if c.RootCA != "" {
 		return resolvePath(c.rootDir, c.RootCA), nil
@@ -173,21 +195,29 @@ func sleepContext(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// jitter spreads d by ± the given part.
+// addJitter returns d increased or decreased at random by up to the given
+// fraction of d.
 func addJitter(d time.Duration, fraction float64) time.Duration {
 	return time.Duration(float64(d) * (1 +
-		fraction*(2*rand.Float64()-1))) //nolint:gosec // spreading load, not a secret
+		fraction*(2*rand.Float64()-1))) // need not be cryptographically random
 }
 
-// backoffMax bounds the pause between attempts to renew. It is Envoy's when it reconnects to its SDS server. A pod without any certificate serves
-// nobody, and where nobody listens no CA can be overwhelmed: backoffWaiting lets it be ready within three seconds of the CA's return.
+// maxBackoff limits the delay between attempts to renew a certificate. It
+// matches Envoy's limit for reconnecting to its SDS server.
+//
+// maxStartupBackoff is the lower limit that applies while the CA is unreachable
+// and the pod has no certificate yet. Such a pod serves no traffic, and an
+// unreachable CA cannot be overloaded. The limit lets the pod become ready
+// within three seconds of the CA's return.
 const (
 	maxBackoff        = 30 * time.Second
 	maxStartupBackoff = 2 * time.Second
 )
 
-// backoff is the pause before outer attempt n (from 0): 500 ms doubling to most, each jittered down to half. A mesh's worth of proxies
-// must not return to a restarted istiod at one instant.
+// backoffDelay returns the delay before retry n, counted from 0. The delay
+// starts at 500 ms and doubles up to limit, and jitter then reduces it by up to
+// half. The jitter keeps all proxies of a mesh from reconnecting to a restarted
+// istiod at the same instant.
 func backoffDelay(n int, limit time.Duration) time.Duration {
 	const base = 500 * time.Millisecond
 	return addJitter(min(limit, base<<min(n, 6))*3/4, 1.0/3)

@@ -11,7 +11,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// negativeSerial makes of a root what some appliances issue: a certificate that crypto/x509 does not read.
+// withNegativeSerial returns the PEM certificate root with its serial number
+// made negative. Some appliances issue such certificates, and crypto/x509
+// cannot parse them.
 func withNegativeSerial(t *testing.T, root []byte) []byte {
 	t.Helper()
 	block, _ := pem.Decode(root)
@@ -25,7 +27,8 @@ func withNegativeSerial(t *testing.T, root []byte) []byte {
 	return encodeCertPEM(der)
 }
 
-// One odd root in the CA's bundle is left out and named. The others count.
+// TestUnparsableRootIsSkipped verifies that an unparsable root in the CA's
+// bundle is skipped and logged, and that the other roots are still trusted.
 func TestUnparsableRootIsSkipped(t *testing.T) {
 	t.Parallel()
 	ca, cfg := startCA(t)
@@ -51,7 +54,9 @@ func TestUnparsableRootIsSkipped(t *testing.T) {
 	}
 }
 
-// What is mounted in ./etc/certs is used, whatever FILE_MOUNTED_CERTS says; the rest comes from the CA.
+// TestMountedCertificates verifies that files mounted in ./etc/certs are used
+// regardless of FILE_MOUNTED_CERTS, and that the CA provides the remaining
+// credentials.
 func TestMountedCertificates(t *testing.T) {
 	t.Parallel()
 	other := newTestCA(t, "other", nil)
@@ -59,7 +64,7 @@ func TestMountedCertificates(t *testing.T) {
 	for name, c := range map[string]struct {
 		files  map[string][]byte
 		output string
-		own    bool // the certificate is the mounted one
+		own    bool // the mounted certificate is expected
 		root   string
 	}{
 		"all": {
@@ -106,7 +111,8 @@ func TestMountedCertificates(t *testing.T) {
 	}
 }
 
-// A root in ./etc/certs is of another CA than the one that signs: it does not verify that one.
+// TestMountedRootIsNotUsedForCA verifies that a root in ./etc/certs is not used
+// to verify the signing CA, because it belongs to a different CA.
 func TestMountedRootIsNotUsedForCA(t *testing.T) {
 	t.Parallel()
 	_, cfg := startCA(t)
@@ -115,7 +121,9 @@ func TestMountedRootIsNotUsedForCA(t *testing.T) {
 	testutil.WaitFor(t, "a certificate", func() bool { return store.Ready(WorkloadCertificate) })
 }
 
-// JWT_POLICY none: a CA that knows its clients otherwise gets no token when there is none.
+// TestOptionalTokenIsOmitted verifies that, with JWT_POLICY=none and no token
+// file, the request is sent without a token. Such a CA authenticates its
+// clients by other means.
 func TestOptionalTokenIsOmitted(t *testing.T) {
 	t.Parallel()
 	ca, cfg := startCA(t)

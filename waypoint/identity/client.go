@@ -9,18 +9,23 @@ import (
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 )
 
-// ConnectionOptions are known only when a connection is made.
+// ConnectionOptions holds the upstream TLS settings that are known only when a
+// connection is opened.
 type ConnectionOptions struct {
-	// HostName of the endpoint; it is the SNI when the context sets auto_host_sni.
+	// HostName is the endpoint's host name. It is used as the SNI if the
+	// context sets auto_host_sni.
 	HostName string
-	// SNI replaces the context's sni when not empty (auto_sni of the HTTP protocol options).
+	// SNI, if not empty, overrides the context's sni field. It implements
+	// auto_sni of the HTTP protocol options.
 	SNI string
-	// VerifyHosts demands that the server's certificate names one of these, in addition to what the
-	// context demands (auto_san_validation of the HTTP protocol options). Empty: nothing more.
+	// VerifyHosts, if not empty, requires the server's certificate to be valid
+	// for one of these hosts, in addition to the context's own checks. It
+	// implements auto_san_validation of the HTTP protocol options.
 	VerifyHosts []string
 }
 
-// ClientContext is a compiled UpstreamTlsContext.
+// A ClientContext is a compiled UpstreamTlsContext. It creates the TLS
+// configuration for connections to endpoints.
 type ClientContext struct {
 	commonContext
 	sni         string
@@ -28,8 +33,9 @@ type ClientContext struct {
 	verifySNI   bool
 }
 
-// ClientTLS compiles an UpstreamTlsContext. The error names the field that is refused. Without a
-// validation context the server is not verified, as in Envoy.
+// ClientTLS compiles an UpstreamTlsContext. If ctx is rejected, the error names
+// the offending field. As in Envoy, the server is not verified if ctx has no
+// validation context.
 func (s *Store) ClientTLS(ctx *tlsv3.UpstreamTlsContext) (*ClientContext, error) {
 	base, err := s.compileCommon(ctx, ctx.GetCommonTlsContext(), false)
 	if err != nil {
@@ -47,9 +53,10 @@ func (s *Store) ClientTLS(ctx *tlsv3.UpstreamTlsContext) (*ClientContext, error)
 	return c, nil
 }
 
-// Config returns the configuration for one connection. It may be kept for connections with equal options;
-// certificate and trust bundle are looked up in each handshake. Use [ClientContext.Ready] before dialling
-// to get the reason for a secret that is missing.
+// Config returns the TLS configuration for a connection with the options o. The
+// result may be reused for connections with equal options, because each
+// handshake looks up the current certificate and trust bundle. Call
+// [ClientContext.Ready] before dialing to find out why a secret is missing.
 func (c *ClientContext) Config(o ConnectionOptions) *tls.Config {
 	cfg := c.params.baseConfig(c.alpn)
 	cfg.ServerName = c.sni
@@ -60,14 +67,17 @@ func (c *ClientContext) Config(o ConnectionOptions) *tls.Config {
 		cfg.ServerName = o.SNI
 	}
 	sni, extra := cfg.ServerName, slices.Clone(o.VerifyHosts)
-	// crypto/tls can verify a chain only together with a host name, which mesh certificates do not have.
-	// InsecureSkipVerify turns that off; VerifyConnection, which is called all the same and always, does
-	// the whole verification.
-	cfg.InsecureSkipVerify = true //nolint:gosec // replaced by VerifyConnection
+	// crypto/tls can verify a chain only together with a host name, which mesh
+	// certificates do not have. InsecureSkipVerify disables that check.
+	// VerifyConnection is still called for every connection and performs the
+	// whole verification.
+	cfg.InsecureSkipVerify = true // replaced by VerifyConnection
 	cfg.VerifyConnection = func(cs tls.ConnectionState) error { return c.verify(&cs, sni, extra) }
 	if len(c.certs) > 0 {
 		cfg.GetClientCertificate = func(req *tls.CertificateRequestInfo) (*tls.Certificate, error) {
-			anyCA := *req // like Envoy: during a root rotation the list of acceptable CAs may lag behind
+			// Ignore the list of acceptable CAs, as Envoy does. It may be out
+			// of date during a root rotation.
+			anyCA := *req
 			anyCA.AcceptableCAs = nil
 			return c.selectCertificate(anyCA.SupportsCertificate)
 		}
@@ -76,7 +86,9 @@ func (c *ClientContext) Config(o ConnectionOptions) *tls.Config {
 }
 
 func (c *ClientContext) verify(cs *tls.ConnectionState, sni string, extra []string) error {
-	if err := c.Ready(); err != nil { // a server that asks for no certificate must not make a missing one go unseen
+	// Fail on a missing client certificate even if the server did not request
+	// one.
+	if err := c.Ready(); err != nil {
 		return err
 	}
 	if err := c.params.checkNegotiated(cs); err != nil {

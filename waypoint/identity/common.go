@@ -11,13 +11,16 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// common is what server and client contexts share: a compiled CommonTlsContext.
+// A commonContext is a compiled CommonTlsContext. It is the part that
+// [ServerContext] and [ClientContext] share.
 type commonContext struct {
-	store      *Store
-	params     tlsParams
-	alpn       []string
-	certs      []*secretEntry  // one that is given inline has an entry that no store knows
-	validation *verifierSource // nil: peers are not verified
+	store  *Store
+	params tlsParams
+	alpn   []string
+	// certs holds the local certificates. An inline certificate gets an entry
+	// that belongs to no store.
+	certs      []*secretEntry
+	validation *verifierSource // nil if peers are not verified
 }
 
 func (e *secretEntry) certificate() (*tls.Certificate, error) {
@@ -31,13 +34,15 @@ func (e *secretEntry) certificate() (*tls.Certificate, error) {
 	return sec.certificate, nil
 }
 
-// validationRef yields the verifier in force. A context that names a secret is merged with the secret's
-// current version as Envoy does it: the secret's scalars win, lists are appended.
+// A verifierSource provides the current verifier of a TLS context. If the
+// context refers to a secret, its default validation context is merged with the
+// secret's current version. As in Envoy, the secret's scalar fields take
+// precedence and lists are concatenated.
 type verifierSource struct {
 	rootDir        string
 	fieldPath      string
 	defaultContext *tlsv3.CertificateValidationContext
-	staticVerifier *verifier // set when no secret is named
+	staticVerifier *verifier // set if the context refers to no secret
 	entry          *secretEntry
 	cache          atomic.Pointer[mergedVerifier]
 }
@@ -59,7 +64,8 @@ func (r *verifierSource) load() (*verifier, error) {
 	if c := r.cache.Load(); c != nil && c.source == sec {
 		return c.verifier, c.err
 	}
-	// Two handshakes may both compile; the results are equal.
+	// Concurrent handshakes may both compile the verifier. Their results are
+	// equal.
 	m := &mergedVerifier{source: sec}
 	m.verifier, m.err = r.mergeSecret(sec)
 	r.cache.Store(m)
@@ -79,7 +85,8 @@ func (r *verifierSource) mergeSecret(sec *secret) (*verifier, error) {
 	}
 	v.domainRoots = sec.domainRoots
 	if !v.hasChecks() {
-		// The author meant peers to be verified and named a secret for it.
+		// The context refers to this secret in order to verify peers, so it
+		// must not accept all of them.
 		return nil, fmt.Errorf("secret %q has no trusted CA", sec.Name)
 	}
 	return v, nil
@@ -87,7 +94,9 @@ func (r *verifierSource) mergeSecret(sec *secret) (*verifier, error) {
 
 const commonFieldPath = "common_tls_context"
 
-// compileCommon compiles ctx, which is in the message outer, and requires its secrets from the store.
+// compileCommon compiles ctx and marks the secrets that it refers to as
+// required. outer is the upstream or downstream context that contains ctx, and
+// is checked for unsupported fields.
 func (s *Store) compileCommon(outer proto.Message, ctx *tlsv3.CommonTlsContext, server bool) (*commonContext, error) {
 	if err := checkSupportedFields(outer); err != nil {
 		return nil, err
@@ -166,23 +175,26 @@ func (c *commonContext) compileValidation(ctx *tlsv3.CommonTlsContext) (*verifie
 	return ref, nil
 }
 
-// checkBase compiles the default context by itself, so that a bad matcher is refused when the
-// configuration arrives and not at the first handshake. Only the trusted CA may come later.
+// checkDefaultContext compiles the default validation context without its
+// secret, so that an invalid matcher is rejected when the configuration arrives
+// instead of at the first handshake. Only the trusted CA may be missing at this
+// point.
 func (r *verifierSource) checkDefaultContext() error {
 	if r.defaultContext == nil {
 		return nil
 	}
 	probe := proto.Clone(r.defaultContext).(*tlsv3.CertificateValidationContext)
 	probe.MatchTypedSubjectAltNames, probe.Crl = nil, nil
-	probe.MatchSubjectAltNames = nil //nolint:staticcheck // deprecated, still honoured
+	probe.MatchSubjectAltNames = nil //nolint:staticcheck // deprecated, but still supported
 	if _, err := newVerifier(r.rootDir, r.fieldPath, probe); err != nil {
 		return err
 	}
 	return new(verifier).setSANMatchers(r.fieldPath, r.defaultContext)
 }
 
-// Ready returns nil when every secret of the context has arrived, else the errors of those that have not.
-// Until then all its handshakes fail.
+// Ready returns nil if all secrets of the context are available. Otherwise it
+// returns the errors of the unavailable secrets. All handshakes with the
+// context fail until it is ready.
 func (c *commonContext) Ready() error {
 	var errs []error
 	for _, cert := range c.certs {
@@ -196,7 +208,9 @@ func (c *commonContext) Ready() error {
 	return errors.Join(errs...)
 }
 
-// certificate picks the first certificate that suits the peer, or else the first.
+// selectCertificate returns the first local certificate for which supports
+// returns nil. If the peer supports none of them, it returns the first
+// certificate.
 func (c *commonContext) selectCertificate(supports func(*tls.Certificate) error) (first *tls.Certificate, err error) {
 	for _, e := range c.certs {
 		cert, err := e.certificate()
@@ -213,11 +227,12 @@ func (c *commonContext) selectCertificate(supports func(*tls.Certificate) error)
 	return first, nil
 }
 
-// Peer describes the peer of a finished handshake made with this context.
+// Peer returns the identity of the peer in cs, which must be the state of a
+// completed handshake that used this context.
 func (c *commonContext) Peer(cs *tls.ConnectionState) Peer {
 	var local *tls.Certificate
 	if len(c.certs) > 0 {
-		local, _ = c.certs[0].certificate() // not ready any more: the local name stays empty
+		local, _ = c.certs[0].certificate() // on error, the local name stays empty
 	}
 	return peerFromState(cs, local)
 }

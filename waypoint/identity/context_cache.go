@@ -8,27 +8,35 @@ import (
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 )
 
-// Contexts compiles TLS contexts over a store, once per content. key is equal for contexts with equal content. All methods may be called from any goroutine.
+// A ContextCache compiles TLS contexts against a [Store] and caches them by
+// key. Callers must use equal keys for contexts with equal content. All methods
+// are safe for concurrent use.
 type ContextCache struct {
 	Store   *Store
 	clients keyedCache[*ClientContext]
 	servers keyedCache[*ServerContext]
 }
 
-// Client returns the context of connections to endpoints.
+// Client returns the compiled form of the upstream TLS context m, compiling it
+// if key is not cached.
 func (c *ContextCache) Client(key string, m *tlsv3.UpstreamTlsContext) (*ClientContext, error) {
 	return c.clients.getOrCompile(key, func() (*ClientContext, error) { return c.Store.ClientTLS(m) })
 }
 
-// Server returns the context of the HBONE port.
+// Server returns the compiled form of the HBONE port's TLS context m, compiling
+// it if key is not cached.
 func (c *ContextCache) Server(key string, m *tlsv3.DownstreamTlsContext) (*ServerContext, error) {
 	return c.servers.getOrCompile(key, func() (*ServerContext, error) { return c.Store.ServerTLS(m) })
 }
 
-// secretsTimeout is how long a handshake waits for the certificates of a configuration that came before them: ztunnel gives it 10 s in all.
+// secretsTimeout is how long a handshake waits for certificates that arrive
+// later than the configuration that refers to them. ztunnel allows 10 seconds
+// in total.
 const secretsTimeout = 5 * time.Second
 
-// Await waits for a context's secrets. crypto/tls would answer for them with the alert "internal error".
+// WaitForSecrets waits up to secretsTimeout for the secrets of ctx, and returns
+// an error if they are still missing. Without the wait, crypto/tls would fail
+// the handshake with an "internal error" alert.
 func (c *ContextCache) WaitForSecrets(ctx *ServerContext) error {
 	if ctx.Ready() == nil {
 		return nil
@@ -42,7 +50,8 @@ func (c *ContextCache) WaitForSecrets(ctx *ServerContext) error {
 	})()
 	timeout := time.After(secretsTimeout)
 	for {
-		err := ctx.Ready() // after Subscribe, or the last one could be missed
+		// Check after subscribing, so that the last change cannot be missed.
+		err := ctx.Ready()
 		if err == nil {
 			return nil
 		}
@@ -54,10 +63,11 @@ func (c *ContextCache) WaitForSecrets(ctx *ServerContext) error {
 	}
 }
 
-// keepContexts is how long a context is kept that nobody uses. To compile it again takes less than a handshake.
+// contextIdleTimeout is how long an unused context stays in the cache.
+// Compiling a context again takes less time than a handshake.
 const contextIdleTimeout = time.Hour
 
-// compiled has the contexts of one kind by their key.
+// A keyedCache holds compiled TLS contexts of one type, by key.
 type keyedCache[C any] struct {
 	mu      sync.Mutex
 	entries map[string]*cachedContext[C]
@@ -68,7 +78,10 @@ type cachedContext[C any] struct {
 	lastUsed time.Time
 }
 
-// get compiles a context if there is none. One that cannot be compiled stays an error: its listener accepts nobody, its cluster connects to nobody.
+// getOrCompile returns the context cached under key, and calls compile if there
+// is none. Errors are not cached. A context that fails to compile fails on
+// every call, so its listener accepts no connections and its cluster opens
+// none.
 func (s *keyedCache[C]) getOrCompile(key string, compile func() (C, error)) (C, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -18,7 +18,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// A context is compiled once for its key, and kept for an hour after its last use. An error is not kept.
+// TestContextCacheRetention verifies that a context is compiled once per key
+// and is kept for an hour after its last use. Errors are not cached.
 func TestContextCacheRetention(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &ContextCache{Store: NewStore(StoreOptions{})}
@@ -30,7 +31,7 @@ func TestContextCacheRetention(t *testing.T) {
 			t.Fatal("two keys have not two contexts")
 		}
 		time.Sleep(time.Hour)
-		client("new") // old ones go when a new one comes
+		client("new") // adding a context evicts idle ones
 		if client("used") != used {
 			t.Error("a context went within its hour")
 		}
@@ -48,7 +49,9 @@ func TestContextCacheRetention(t *testing.T) {
 	})
 }
 
-// A handshake waits five seconds for secrets that come after their configuration, and no longer than until they do.
+// TestWaitForSecrets verifies that a handshake waits up to five seconds for
+// secrets that arrive after their configuration, and continues as soon as they
+// arrive.
 func TestWaitForSecrets(t *testing.T) {
 	const before, never = 0, time.Hour
 	for name, c := range map[string]struct {
@@ -83,7 +86,8 @@ func TestWaitForSecrets(t *testing.T) {
 	}
 }
 
-// What contexts without tls_params come to: Envoy's versions, no resumption, and records of full size.
+// TestContextDefaults verifies that a context without tls_params uses Envoy's
+// TLS versions, no session resumption and full-size records.
 func TestContextDefaults(t *testing.T) {
 	s := NewStore(StoreOptions{})
 	server := testutil.Must(s.ServerTLS(parseDownstreamContext(t,
@@ -107,7 +111,8 @@ func TestContextDefaults(t *testing.T) {
 
 const fipsParamsJSON = `"tls_params": {"compliance_policies": ["FIPS_202205"]}`
 
-// FIPS_202205 offers the four suites of AES-GCM with ECDHE, or those of them that are listed.
+// TestCompliancePolicyCipherSuites verifies that FIPS_202205 offers the four
+// AES-GCM suites with ECDHE.
 func TestCompliancePolicyCipherSuites(t *testing.T) {
 	cfg := testutil.Must(NewStore(StoreOptions{}).ClientTLS(parseUpstreamContext(t,
 		`{"common_tls_context": {`+fipsParamsJSON+`}}`))).Config(ConnectionOptions{})
@@ -120,7 +125,8 @@ func TestCompliancePolicyCipherSuites(t *testing.T) {
 	}
 }
 
-// What a client makes of a finished handshake.
+// TestClientContextVerifiesServer verifies which completed handshakes a client
+// context accepts.
 func TestClientContextVerifiesServer(t *testing.T) {
 	ca := newTestCA(t, "web", nil)
 	s := NewStore(StoreOptions{})
@@ -133,7 +139,7 @@ func TestClientContextVerifiesServer(t *testing.T) {
 	for name, c := range map[string]struct {
 		common, rest string
 		o            ConnectionOptions
-		none         bool // the server shows no certificate
+		none         bool // the server presents no certificate
 		err          string
 	}{
 		"by its root": {common: trusted},
@@ -184,7 +190,9 @@ func TestClientContextVerifiesServer(t *testing.T) {
 	}
 }
 
-// What the HBONE port makes of a finished handshake, where its context has no matchers and a second protocol.
+// TestServerContextVerifiesClient verifies which completed handshakes the HBONE
+// port accepts if its context has no SAN matchers and offers a second ALPN
+// protocol.
 func TestServerContextVerifiesClient(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	compile := func(s *Store, alpn string) (*ServerContext, error) {
@@ -219,14 +227,17 @@ func TestServerContextVerifiesClient(t *testing.T) {
 		change(&cs)
 		wantError(t, server.Config().VerifyConnection(cs), want)
 	}
-	// Without roots a client is turned away at its hello, and would be at the end too.
+	// Without roots, a client is rejected at its ClientHello, and would also be
+	// rejected at the end of the handshake.
 	waiting := testutil.Must(compile(NewStore(StoreOptions{}), `"h2"`)).Config()
 	_, err = waiting.GetConfigForClient(&tls.ClientHelloInfo{SupportedProtos: []string{"h2"}})
 	wantError(t, err, `secret "ROOTCA" is not ready`)
 	wantError(t, waiting.VerifyConnection(good), `secret "ROOTCA" is not ready`)
 }
 
-// A client shows the first certificate whose key the server can verify, whichever CAs the server lists; or none, if it has none.
+// TestClientCertificateSelection verifies that a client presents the first
+// certificate whose key type the server supports, regardless of the CAs that
+// the server lists. A client without certificates presents none.
 func TestClientCertificateSelection(t *testing.T) {
 	a, b := newTestCA(t, "a", nil), newTestCA(t, "b", nil)
 	s := NewStore(StoreOptions{})
@@ -267,7 +278,9 @@ func TestClientCertificateSelection(t *testing.T) {
 	}
 }
 
-// A secret is merged with the context that names it, once for each version, and the context stays as it was.
+// TestValidationContextMergesSecret verifies that a secret is merged with the
+// context that refers to it once per version, and that merging does not modify
+// the context.
 func TestValidationContextMergesSecret(t *testing.T) {
 	ca := newTestCA(t, "web", nil)
 	s := NewStore(StoreOptions{})
@@ -290,7 +303,8 @@ func TestValidationContextMergesSecret(t *testing.T) {
 	}
 }
 
-// All fields that are refused are named, in the same order each time.
+// TestErrorListsAllUnsupportedFields verifies that the error names every
+// unsupported field, in a stable order.
 func TestErrorListsAllUnsupportedFields(t *testing.T) {
 	m := parseUpstreamContext(t,
 		`{"common_tls_context": {"custom_handshaker": {"name": "x"}, "tls_certificate_provider_instance": {}, "tls_certificates": [{}, {}]}}`)
@@ -312,7 +326,8 @@ func TestErrorListsAllUnsupportedFields(t *testing.T) {
 	}
 }
 
-// Who a peer is: its first SPIFFE name, else its first URI.
+// TestPeerIdentity verifies that a peer's identity is its first SPIFFE URI, or
+// its first URI if it has none.
 func TestPeerIdentity(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	for want, uris := range map[string][]string{
@@ -327,7 +342,7 @@ func TestPeerIdentity(t *testing.T) {
 	if p := peerFromState(&tls.ConnectionState{}, &tls.Certificate{}); p.URISAN != "" || p.LocalURISAN != "" {
 		t.Errorf("without certificates: %+v", p)
 	}
-	// Names count only if they are those that crypto/x509 has read.
+	// Names are used only if they equal the names that crypto/x509 has parsed.
 	c := ca.issueChain(t, leafSpec{uris: []string{clientID}})[0]
 	c.URIs[0].Host = "other.local"
 	if got := certIdentity(c); got != "" {

@@ -28,20 +28,20 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// caServer answers Istio's CSR call with real certificates.
+// A fakeCAServer implements Istio's CSR service and issues real certificates.
 type fakeCAServer struct {
 	securityv1.UnimplementedIstioCertificateServiceServer
 	ca *testCA
 
 	mu               sync.Mutex
 	ttl              time.Duration
-	token            string // demanded; "": none may come
+	token            string // expected token; if empty, none may be sent
 	delay            time.Duration
 	extraRoots       []byte
-	rootsOverride    *string  // sent in place of its own
-	identityOverride string   // issued whatever is asked for
-	nextErrors       []error  // the next answers; nil signs
-	chainOverride    []string // overrides the certificates
+	rootsOverride    *string  // sent instead of the CA's roots
+	identityOverride string   // issued regardless of the request
+	nextErrors       []error  // for the next calls; nil means success
+	chainOverride    []string // sent instead of the issued chain
 	requests         []*securityv1.IstioCertificateRequest
 	metadata         []metadata.MD
 }
@@ -91,7 +91,8 @@ func (s *fakeCAServer) CreateCertificate(
 	}, nil
 }
 
-// nopT lets the server goroutine use helpers that take a testing.TB only for Helper.
+// nopT is a testing.TB that implements only Helper. It lets the server
+// goroutine call test helpers that need nothing else.
 type nopT struct{ testing.TB }
 
 func (nopT) Helper() {}
@@ -108,7 +109,9 @@ func (s *fakeCAServer) requestCount() int {
 	return len(s.requests)
 }
 
-// startCA serves over TLS with a certificate for istiod and returns a root directory as in the container.
+// startCA starts a fake CA that serves TLS with a certificate for istiod. It
+// returns the CA and a SourceConfig whose root directory is laid out as in the
+// container.
 func startCA(t *testing.T) (*fakeCAServer, SourceConfig) {
 	t.Helper()
 	return startCAOn(t, testutil.Must(net.Listen("tcp", "127.0.0.1:0")))
@@ -144,7 +147,8 @@ func runSourceWithStore(t *testing.T, cfg SourceConfig, store *Store) *Store {
 	return runUntilCleanup(t, testutil.Must(NewSource(cfg)), store)
 }
 
-// keepRunning runs a source until the test ends.
+// runUntilCleanup runs src in the background until the test ends, and returns
+// store.
 func runUntilCleanup(t *testing.T, src Source, store *Store) *Store {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -190,7 +194,7 @@ func TestCSRAndRotation(t *testing.T) {
 			t.Errorf("metadata is %v", md)
 		}
 
-		// A connection that outlives the certificate it was made with.
+		// Open a connection that will outlive its certificate.
 		peer := newWorkloadStore(t, ca.ca, clientID)
 		server := newHBONEServerContext(t, store)
 		client := testutil.Must(peer.ClientTLS(parseUpstreamContext(t,
@@ -200,11 +204,12 @@ func TestCSRAndRotation(t *testing.T) {
 
 		first := workloadSerial(store)
 		start := time.Now()
-		// The token is replaced as the kubelet does it; the next call has to carry the new one.
+		// Replace the token as the kubelet does. The next call must send the
+		// new token.
 		writeFile(t, []byte("token-2"), root, defaultTokenFile)
 		ca.withLock(func() { ca.token = "token-2" })
 		testutil.WaitFor(t, "rotation", func() bool { return workloadSerial(store) != first })
-		if d := time.Since(start); d > 2800*time.Millisecond { // before the end of life
+		if d := time.Since(start); d > 2800*time.Millisecond { // must be before expiry
 			t.Errorf("rotated after %v; half of a life of 3 s is due", d)
 		}
 		testutil.WaitFor(t, "second rotation, past the end of the first certificate", func() bool {
@@ -257,7 +262,8 @@ func TestFailedRenewalKeepsCertificate(t *testing.T) {
 	runCSRSimulation(t, func(t *testing.T, s *csrSimulation) {
 		ca := s.ca
 		ca.ttl = 2 * time.Second
-		ca.nextErrors = []error{status.Error(codes.Unauthenticated, "no")} // not retriable: the outer loop
+		// Not retriable, so Run's loop retries.
+		ca.nextErrors = []error{status.Error(codes.Unauthenticated, "no")}
 		store := runUntilCleanup(t, s.source, s.store)
 		testutil.WaitFor(t, "certificate", func() bool { return store.Ready(WorkloadCertificate) })
 		first := workloadSerial(store)
@@ -299,7 +305,9 @@ func TestCSRRejectsInvalidResponses(t *testing.T) {
 	}
 }
 
-// The revocation lists that istiod distributes are in force wherever the certificate comes from, also those that come later.
+// TestMeshCRLAppliesToCAAndFileSources verifies that the revocation lists that
+// istiod distributes, including later updates, apply whether the certificate is
+// issued by the CA or mounted.
 func TestMeshCRLAppliesToCAAndFileSources(t *testing.T) {
 	t.Parallel()
 	ca, fromCA := startCA(t)
@@ -440,13 +448,13 @@ func TestSourceSelection(t *testing.T) {
 		t.Error(got)
 	}
 	c = base(t)
-	c.FileMounted = true // and nothing there yet
+	c.FileMounted = true // with no files mounted yet
 	if got := testutil.Must(NewSource(c)).String(); !strings.HasSuffix(got, fileMountedDir) {
 		t.Error(got)
 	}
 
 	c = base(t)
-	c.SDSSocket = "spire.sock" // it may come later
+	c.SDSSocket = "spire.sock" // the socket may appear later
 	if got := testutil.Must(NewSource(c)).String(); !strings.HasPrefix(got, "SDS server at /") ||
 		!strings.HasSuffix(got, "/spire.sock") {
 		t.Error(got)
@@ -455,9 +463,11 @@ func TestSourceSelection(t *testing.T) {
 	_, err := NewSource(c)
 	wantError(t, err, "without a directory")
 
-	// A live SDS socket: the operator gives this workload another identity.
+	// A live SDS socket means that the operator assigns this workload a
+	// different identity.
 	c = base(t)
-	dir := testutil.Must(os.MkdirTemp("", "sds")) // t.TempDir can exceed the length of a socket path
+	// t.TempDir can exceed the maximum length of a socket path.
+	dir := testutil.Must(os.MkdirTemp("", "sds"))
 	defer func() { _ = os.RemoveAll(dir) }()
 	c.Root = dir
 	if err := os.MkdirAll(filepath.Join(dir, sdsSocketDir), 0o755); err != nil {

@@ -9,11 +9,14 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 )
 
-// maxSecretFile bounds a secret read from disk. The largest real one, an operating system's CA bundle,
-// is about 250 KiB; a mistaken path must not fill the memory.
+// maxSecretFileSize limits the size of a secret that is read from disk, so that
+// a wrong path cannot exhaust memory. The largest real secret, an operating
+// system's CA bundle, is about 250 KiB.
 const maxSecretFileSize = 4 << 20
 
-// readFile reads a file under root: relative paths start there, absolute ones are taken as they are.
+// readSecretFile returns the contents of the regular file at path. A relative
+// path is resolved against root. It returns an error if the file is larger than
+// maxSecretFileSize.
 func readSecretFile(root, path string) ([]byte, error) {
 	path = resolvePath(root, path)
 	st, err := os.Stat(path)
@@ -37,7 +40,8 @@ func resolvePath(root, path string) string {
 	return filepath.Join(root, path)
 }
 
-// dataSource returns the bytes that an envoy.config.core.v3.DataSource points to; nil when it is unset.
+// readDataSource returns the bytes that the Envoy DataSource ds refers to, or
+// nil if ds is unset. Relative file names are resolved against root.
 func readDataSource(root string, ds *corev3.DataSource) ([]byte, error) {
 	switch s := ds.GetSpecifier().(type) {
 	case nil:

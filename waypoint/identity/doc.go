@@ -1,29 +1,32 @@
-// Package identity holds what the waypoint proves about itself and what it believes about others:
-// the workload key and certificate, the trust bundle, every other secret that xDS names, and the
-// [tls.Config] values made from them.
+// Package identity manages the waypoint's TLS credentials and verifies its
+// peers. It holds the workload key and certificate, the trust bundle and all
+// other secrets that xDS refers to, and builds [tls.Config] values from them.
 //
-// The parts, in the order in which data moves:
+// Data flows through the package as follows:
 //
 //	Source ──certificate, roots──► Store ◄──tls.v3.Secret── xDS
 //	(CSR to istiod, or files)        │ atomic reads, one per handshake
 //	                                 ▼
-//	         DownstreamTlsContext ► ServerContext ► tls.Config
-//	         UpstreamTlsContext   ► ClientContext ► tls.Config
+//	        DownstreamTlsContext ► ServerContext ► tls.Config
+//	        UpstreamTlsContext   ► ClientContext ► tls.Config
 //
-// A [Source] obtains the certificate and renews it; a [Store] keeps secrets by their SDS name; the two
-// contexts are compiled once from xDS and look secrets up in the Store at each handshake, so a rotation
-// takes effect on the next connection and closes none.
+// A [Source] obtains the certificate and renews it. A [Store] holds secrets by
+// their SDS name. A [ServerContext] or [ClientContext] is compiled once from
+// xDS and reads its secrets from the Store at each handshake. A rotation
+// therefore takes effect on the next connection and closes no existing
+// connections.
 //
-// Promises:
+// The package makes these guarantees:
+//   - A missing secret never disables verification. Handshakes fail if a secret
+//     has not arrived, has an invalid:// name, or has been discarded by
+//     [Store.Retain].
+//   - A TLS context with an unknown field is rejected as a whole.
+//   - Go's certificate verification is disabled only where
+//     [verifier.verifyPeer] replaces it. Envoy verifies a chain without a host
+//     name, which crypto/tls cannot do.
+//   - Private keys are not exposed. [Store.Secrets] redacts them, as Envoy's
+//     config_dump does.
 //
-//   - Nothing is trusted by omission. A secret that has not arrived, an `invalid://` name or a removed
-//     secret makes handshakes fail; it never makes them unverified.
-//   - A field of a TLS context that this package does not know refuses the whole context.
-//   - Go's own certificate verification is switched off only where it is replaced: Envoy verifies a
-//     chain without a host name, which crypto/tls cannot express. [verifier.check] is that replacement.
-//   - Private keys stay inside: [Store.Secrets] redacts them as Envoy's config_dump does.
-//
-// Everything exported is safe for concurrent use unless its comment says otherwise.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// All exported functions and methods are safe for concurrent use unless
+// documented otherwise.
 package identity

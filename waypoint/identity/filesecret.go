@@ -19,7 +19,8 @@ func isFileSecret(name string) bool {
 	return strings.HasPrefix(name, fileCertPrefix) || strings.HasPrefix(name, fileRootPrefix)
 }
 
-// systemBundles are the places of the operating system's CA bundle, as Istio's agent looks for them.
+// systemBundlePaths lists the possible locations of the operating system's CA
+// bundle. Istio's agent searches the same locations.
 var systemBundlePaths = []string{
 	"/etc/ssl/certs/ca-certificates.crt", // Debian, Ubuntu, Alpine, distroless
 	"/etc/pki/tls/certs/ca-bundle.crt",   // Fedora, RHEL
@@ -29,8 +30,10 @@ var systemBundlePaths = []string{
 	"/etc/ssl/cert.pem", // Alpine, BSD
 }
 
-// startFile loads a file secret and watches its files. A failure keeps the last good version, or keeps
-// the name not ready when there was none; either way the next change of the files tries again.
+// watchFileSecret loads the file-based secret of e and reloads it when its
+// files change. If loading fails, the last good version is kept, or the secret
+// stays not ready if there is none. The next change to the files causes another
+// attempt.
 func (s *Store) watchFileSecret(e *secretEntry) {
 	paths, err := fileSecretPaths(e.name)
 	if err != nil {
@@ -53,7 +56,9 @@ func (s *Store) watchFileSecret(e *secretEntry) {
 	s.watcher.watch(paths, load)
 }
 
-// filePaths splits a file secret's name: "file-cert:<cert>~<key>" or "file-root:<ca>".
+// fileSecretPaths returns the file paths in a secret name of the form
+// "file-cert:<cert>~<key>" or "file-root:<ca>". For "file-root:system", it
+// returns systemBundlePaths.
 func fileSecretPaths(name string) ([]string, error) {
 	if name == systemRootsName {
 		return systemBundlePaths, nil
@@ -94,8 +99,9 @@ func (s *Store) loadFileSecret(e *secretEntry, paths []string) error {
 	return s.setSecret(e.name, contentVersion(certs), newCertificateSecret(e.name, certs, key))
 }
 
-// parsablePEM drops from an operating system's bundle the certificates that crypto/x509 refuses (a few
-// old roots have negative serial numbers); one odd root must not disable all others.
+// dropUnparsableCerts returns the PEM bundle data without the certificates that
+// crypto/x509 cannot parse. A few old roots in operating system bundles have
+// negative serial numbers, and one such root must not disable all others.
 func dropUnparsableCerts(data []byte) []byte {
 	var out bytes.Buffer
 	for _, block := range decodePEMBlocks(data, "CERTIFICATE") {

@@ -12,7 +12,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// Why a secret of files is not ready.
+// TestFileSecretErrors verifies the errors reported for file-based secrets that
+// cannot be loaded.
 func TestFileSecretErrors(t *testing.T) {
 	root := t.TempDir()
 	chain, key := newTestCA(t, "web", nil).issue(t, leafSpec{})
@@ -41,7 +42,9 @@ func TestFileSecretErrors(t *testing.T) {
 	}
 }
 
-// The last good version of a file stays, and the log says whether there is one.
+// TestInvalidFileKeepsLastGoodSecret verifies that the last good version of a
+// file-based secret is kept, and that the log reports whether such a version
+// exists.
 func TestInvalidFileKeepsLastGoodSecret(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log logBuffer
@@ -60,7 +63,6 @@ func TestInvalidFileKeepsLastGoodSecret(t *testing.T) {
 	})
 }
 
-// Of an operating system's bundle only the certificates that can be read are kept.
 func TestSystemBundleSkipsUnparsableCerts(t *testing.T) {
 	ca := newTestCA(t, "web", nil)
 	other := pem.EncodeToMemory(&pem.Block{Type: "TRUSTED CERTIFICATE", Bytes: ca.cert.Raw})
@@ -70,7 +72,8 @@ func TestSystemBundleSkipsUnparsableCerts(t *testing.T) {
 	}
 }
 
-// mountedFiles issues what is mounted in ./etc/certs.
+// issueCredentialFiles issues a workload certificate and returns the contents
+// of the three files in ./etc/certs, by file name.
 func issueCredentialFiles(t *testing.T, ca *testCA) map[string][]byte {
 	chain, key := ca.issue(t, leafSpec{uris: []string{waypointID}})
 	return map[string][]byte{certChainFile: chain, keyFile: key, rootCertFile: ca.pem}
@@ -83,11 +86,13 @@ func mountFiles(t *testing.T, root string, files map[string][]byte) {
 	}
 }
 
-// When a mounted file cannot be used, what it held before stays, and the log says why.
+// TestInvalidMountKeepsCredentials verifies that the previous credentials are
+// kept, and the error is logged, when a mounted file becomes invalid or is
+// removed.
 func TestInvalidMountKeepsCredentials(t *testing.T) {
 	for _, c := range []struct {
 		file string
-		data []byte // nil: the file is gone
+		data []byte // nil removes the file
 		err  string
 	}{
 		{keyFile, nil, "key.pem: no such file"},
@@ -118,7 +123,8 @@ func TestInvalidMountKeepsCredentials(t *testing.T) {
 	}
 }
 
-// A source that has ended changes nothing in a store that lives on.
+// TestStoppedFileSourceDoesNotReload verifies that a file source no longer
+// updates its store after Run has returned.
 func TestStoppedFileSourceDoesNotReload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newPollingStore(t, t.TempDir(), &logBuffer{})
@@ -132,11 +138,13 @@ func TestStoppedFileSourceDoesNotReload(t *testing.T) {
 	})
 }
 
-// OUTPUT_CERTS gets a copy of mounted files if all three are, and nothing is written without it.
+// TestOutputCertsCopiesMountedFiles verifies that OUTPUT_CERTS receives a copy
+// of the mounted files only if all three are mounted. Nothing is written if
+// OUTPUT_CERTS is unset.
 func TestOutputCertsCopiesMountedFiles(t *testing.T) {
 	files := issueCredentialFiles(t, newTestCA(t, "mesh", nil))
 	for name, c := range map[string]struct {
-		output, obstacle string // the obstacle is a file that is there before
+		output, obstacle string // obstacle is a file created beforehand
 		parts            credentialParts
 		written          bool
 		err              string
@@ -172,7 +180,9 @@ func TestOutputCertsCopiesMountedFiles(t *testing.T) {
 	}
 }
 
-// What an earlier process has written to ./etc/certs is not mounted, however OUTPUT_CERTS spells that folder: nobody would renew it.
+// TestOutputCertsAreNotTreatedAsMounted verifies that files that an earlier
+// process wrote to ./etc/certs are not treated as mounted, however OUTPUT_CERTS
+// spells that directory. Such files would never be renewed.
 func TestOutputCertsAreNotTreatedAsMounted(t *testing.T) {
 	root := t.TempDir()
 	t.Chdir(root)
@@ -192,7 +202,9 @@ func TestOutputCertsAreNotTreatedAsMounted(t *testing.T) {
 	}
 }
 
-// The mesh's revocation list is in force from the start. Neither rubbish nor its going un-revokes anybody.
+// TestCRLSurvivesInvalidOrMissingFile verifies that the mesh's revocation list
+// applies from startup, and stays in effect if its file becomes invalid or is
+// removed.
 func TestCRLSurvivesInvalidOrMissingFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log logBuffer

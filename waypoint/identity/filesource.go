@@ -7,9 +7,10 @@ import (
 	"path/filepath"
 )
 
-// fileSource takes the certificate from mounted files that something else renews.
+// A fileSource is a [Source] that reads the certificate from mounted files.
+// Another process renews the files.
 type fileSource struct {
-	dir       string // absolute or relative to the process
+	dir       string // absolute, or relative to the working directory
 	provides  credentialParts
 	log       *slog.Logger
 	outputDir string
@@ -31,8 +32,9 @@ func resolveOutputDir(c SourceConfig) string {
 
 func (f *fileSource) String() string { return "files in " + f.dir }
 
-// Run loads the files and again whenever they change. A state in between, such as a new certificate with
-// the old key, does not parse as a pair and leaves the former one in force.
+// Run implements [Source]. It loads the files and reloads them whenever they
+// change. An intermediate state, such as a new certificate with the old key,
+// does not parse as a key pair, so the previous certificate stays active.
 func (f *fileSource) Run(ctx context.Context, store *Store) error {
 	watchCRL(f.rootDir, f.log, store)
 	f.loadAndWatch(ctx, store)
@@ -40,7 +42,8 @@ func (f *fileSource) Run(ctx context.Context, store *Store) error {
 	return ctx.Err()
 }
 
-// begin loads the files and watches them until ctx ends.
+// loadAndWatch loads the files into store and keeps reloading them in the
+// background until ctx is canceled.
 func (f *fileSource) loadAndWatch(ctx context.Context, store *Store) {
 	load := func() {
 		if ctx.Err() != nil {

@@ -20,15 +20,20 @@ import (
 	"strings"
 )
 
-// KeyKind chooses the workload's private key, as WORKLOAD_RSA_KEY_SIZE, ECC_SIGNATURE_ALGORITHM and
-// ECC_CURVE do for Istio's agent. The zero value is RSA-2048: Istio's default, which every mesh CA signs.
+// KeyKind selects the type of the workload's private key. It corresponds to the
+// WORKLOAD_RSA_KEY_SIZE, ECC_SIGNATURE_ALGORITHM and ECC_CURVE settings of
+// Istio's agent. The zero value is RSA-2048, which is Istio's default and which
+// every mesh CA can sign.
 type KeyKind struct {
-	// ECDSA asks for an elliptic-curve key (ECC_SIGNATURE_ALGORITHM=ECDSA).
+	// ECDSA selects an elliptic-curve key instead of RSA
+	// (ECC_SIGNATURE_ALGORITHM=ECDSA).
 	ECDSA bool
-	// P384 picks P-384 over P-256 (ECC_CURVE=P384). Only with ECDSA.
+	// P384 selects the curve P-384 instead of P-256 (ECC_CURVE=P384). It
+	// applies only if ECDSA is set.
 	P384 bool
-	// RSABits is the size of an RSA key; 0 means 2048. Below 2048 is refused: Go's TLS and current
-	// verifiers do not take such keys.
+	// RSABits is the size of an RSA key in bits. Zero means 2048. Smaller sizes
+	// are rejected, because Go's TLS and current verifiers do not accept such
+	// keys.
 	RSABits int
 }
 
@@ -46,7 +51,9 @@ func (k KeyKind) generate() (crypto.Signer, error) {
 	return rsa.GenerateKey(rand.Reader, bits)
 }
 
-// check returns the size of the RSA key. Above 8192 bits crypto/tls refuses a peer's key, ours included.
+// validatedRSABits returns the RSA key size of k. It returns an error if k
+// selects RSA with a size outside the range 2048 to 8192. A peer that uses
+// crypto/tls would reject a larger key.
 func (k KeyKind) validatedRSABits() (rsaBits int, err error) {
 	bits := cmp.Or(k.RSABits, 2048)
 	if !k.ECDSA && (bits < 2048 || bits > 8192) {
@@ -55,15 +62,16 @@ func (k KeyKind) validatedRSABits() (rsaBits int, err error) {
 	return bits, nil
 }
 
-// newCSR makes a fresh key and a PEM certificate request that carries id as its only (hence critical)
-// subject alternative name and an empty subject, as Istio's agent sends it.
+// newCSR generates a private key and a certificate request for id, both in PEM
+// form. As in Istio's agent, the request has an empty subject, and id is its
+// only subject alternative name, which is marked critical.
 func newCSR(kind KeyKind, id *url.URL) (csrPEM, keyPEM []byte, err error) {
 	key, err := kind.generate()
 	if err != nil {
 		return nil, nil, fmt.Errorf("generating the workload key: %w", err)
 	}
-	// crypto/x509 would add the name itself but never mark it critical, which RFC 5280 section 4.2.1.6
-	// demands when the subject is empty.
+	// crypto/x509 could add the name itself, but never marks it critical. RFC
+	// 5280, section 4.2.1.6 requires that if the subject is empty.
 	san, err := asn1.Marshal([]asn1.RawValue{{Class: asn1.ClassContextSpecific, Tag: 6, Bytes: []byte(id.String())}})
 	if err != nil {
 		return nil, nil, fmt.Errorf("encoding the identity %s: %w", id, err)
@@ -74,8 +82,9 @@ func newCSR(kind KeyKind, id *url.URL) (csrPEM, keyPEM []byte, err error) {
 	if err != nil {
 		return nil, nil, fmt.Errorf("creating the certificate request: %w", err)
 	}
-	// PKCS #8 holds both kinds of key. Istio's PKCS8_KEY option picks another encoding, which nobody
-	// outside this process sees unless OUTPUT_CERTS is on, and all readers of that accept PKCS #8.
+	// PKCS #8 can hold both key types, so Istio's PKCS8_KEY option is not
+	// needed to choose an encoding. The key leaves this process only through
+	// OUTPUT_CERTS, and all readers of those files accept PKCS #8.
 	keyDER, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
 		return nil, nil, fmt.Errorf("encoding the workload key: %w", err)
@@ -85,7 +94,8 @@ func newCSR(kind KeyKind, id *url.URL) (csrPEM, keyPEM []byte, err error) {
 	return csrPEM, keyPEM, nil
 }
 
-// parseKeyPair reads a PEM chain (leaf first) and its key. The result has Leaf set.
+// parseKeyPair parses a PEM certificate chain, leaf first, and its private key.
+// It returns the key pair, with Leaf set, and the parsed chain.
 func parseKeyPair(chainPEM, keyPEM []byte) (*tls.Certificate, []*x509.Certificate, error) {
 	pair, err := tls.X509KeyPair(chainPEM, keyPEM)
 	if err != nil {
@@ -101,13 +111,18 @@ func parseKeyPair(chainPEM, keyPEM []byte) (*tls.Certificate, []*x509.Certificat
 	return &pair, chain, nil
 }
 
-// errNoCertificates says that PEM data holds no certificate at all; an empty trust bundle would
-// otherwise look like a valid one that trusts nobody.
+// errNoCertificates reports PEM data that contains no certificates. Without
+// this error, an empty trust bundle would look like a valid bundle that trusts
+// no peers.
 var errNoCertificates = errors.New("no PEM certificate in the data")
 
-// parseRoots reads the certificates of a trust bundle; blocks of other kinds are skipped as OpenSSL does. A certificate that cannot
-// be read (its serial number is negative, or its key of a kind that Go does not know) is left out and named: the bundle then trusts
-// fewer peers and never more. An error says that none is left.
+// parseRoots parses the certificates of a PEM trust bundle. Like OpenSSL, it
+// ignores blocks of other types.
+//
+// A certificate that cannot be parsed, for example because of a negative serial
+// number or an unsupported key type, is omitted and described in skipped. The
+// bundle then trusts fewer peers, never more. parseRoots returns an error if no
+// certificate remains.
 func parseRoots(data []byte) (certs []*x509.Certificate, skipped []string, err error) {
 	for i, block := range decodePEMBlocks(data, "CERTIFICATE", "TRUSTED CERTIFICATE", "X509 CERTIFICATE") {
 		c, err := x509.ParseCertificate(block.Bytes)
@@ -136,7 +151,8 @@ func newCertPool(certs []*x509.Certificate) *x509.CertPool {
 	return pool
 }
 
-// parseCRLs reads every X509 CRL block.
+// parseCRLs parses all "X509 CRL" blocks in the PEM data. It returns an error
+// if there are none or if one is invalid.
 func parseCRLs(data []byte) ([]*x509.RevocationList, error) {
 	var lists []*x509.RevocationList
 	for _, block := range decodePEMBlocks(data, "X509 CRL") {
@@ -152,7 +168,7 @@ func parseCRLs(data []byte) ([]*x509.RevocationList, error) {
 	return lists, nil
 }
 
-// pemBlocks decodes the blocks of data that are of these kinds.
+// decodePEMBlocks returns the PEM blocks in data whose type is one of kinds.
 func decodePEMBlocks(data []byte, kinds ...string) (out []*pem.Block) {
 	for block, rest := pem.Decode(data); block != nil; block, rest = pem.Decode(rest) {
 		if slices.Contains(kinds, block.Type) {

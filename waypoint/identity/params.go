@@ -9,17 +9,22 @@ import (
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 )
 
-// parameters is a compiled TlsParameters.
+// tlsParams is a compiled TlsParameters message.
 type tlsParams struct {
 	minVersion, maxVersion uint16
-	cipherSuites           []uint16 // TLS 1.2 only; crypto/tls fixes those of 1.3
-	curves                 []tls.CurveID
-	allowedSuites          []uint16 // when set, any other negotiated suite ends the connection
+	// cipherSuites applies only up to TLS 1.2. The TLS 1.3 suites of crypto/tls
+	// are not configurable.
+	cipherSuites []uint16
+	curves       []tls.CurveID
+	// allowedSuites, if set, lists the suites that may be negotiated. A
+	// connection with any other suite is closed.
+	allowedSuites []uint16
 }
 
-// defaultCurves leaves out X25519MLKEM768, which Go prefers by default: ztunnel supports it but sends no
-// key share for it, so choosing it costs each new connection a HelloRetryRequest round trip. A compliance
-// policy or ecdh_curves brings it back.
+// defaultCurves omits X25519MLKEM768, which Go prefers by default. ztunnel
+// supports that curve but sends no key share for it, so selecting it costs each
+// new connection a HelloRetryRequest round trip. Listing the curve in
+// ecdh_curves enables it.
 var defaultCurves = []tls.CurveID{tls.X25519, tls.CurveP256}
 
 var curvesByName = map[string]tls.CurveID{
@@ -27,8 +32,9 @@ var curvesByName = map[string]tls.CurveID{
 	"X25519MLKEM768": tls.X25519MLKEM768,
 }
 
-// suiteNames maps OpenSSL's names to the suites that Envoy and Go share. Suites without forward secrecy
-// (AES128-SHA and the like) are left out: Go disables them too.
+// suitesByName maps OpenSSL cipher names to the suites that both Envoy and Go
+// support. It omits suites without forward secrecy, such as AES128-SHA, which
+// Go also disables.
 var suitesByName = map[string]uint16{
 	"ECDHE-ECDSA-AES128-GCM-SHA256": tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
 	"ECDHE-RSA-AES128-GCM-SHA256":   tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
@@ -50,8 +56,9 @@ var aesGCMSuites = []uint16{
 
 const paramsFieldPath = "common_tls_context.tls_params"
 
-// compileParams compiles tls_params. Unset versions mean TLS 1.2 at least, and at most 1.3 for servers and
-// 1.2 for clients, as in Envoy.
+// compileParams compiles the tls_params of a server or client context. As in
+// Envoy, the default minimum version is TLS 1.2, and the default maximum is TLS
+// 1.3 for servers and TLS 1.2 for clients.
 func compileParams(p *tlsv3.TlsParameters, server bool) (tlsParams, error) {
 	out := tlsParams{minVersion: tls.VersionTLS12, maxVersion: tls.VersionTLS12, curves: defaultCurves}
 	if server {
@@ -79,7 +86,8 @@ func compileParams(p *tlsv3.TlsParameters, server bool) (tlsParams, error) {
 			return out, fieldErrorf(paramsFieldPath+".ecdh_curves", "none of %q is available", names)
 		}
 	}
-	// A "[A|B]" group means equal preference, which is what Go makes of the whole list.
+	// A "[A|B]" group means equal preference. Go treats the whole list that
+	// way, so the groups can be flattened.
 	if list := p.GetCipherSuites(); len(list) > 0 {
 		out.cipherSuites = lookupSupported(suitesByName,
 			strings.FieldsFunc(strings.Join(list, "|"), func(r rune) bool { return strings.ContainsRune("[]|", r) }))
@@ -95,7 +103,8 @@ func compileParams(p *tlsv3.TlsParameters, server bool) (tlsParams, error) {
 	return out, nil
 }
 
-// known returns what there is of a list. The rest is not offered.
+// lookupSupported returns the values in all for the given names. Unsupported
+// names are skipped, so they are not offered in handshakes.
 func lookupSupported[T any](all map[string]T, names []string) (out []T) {
 	for _, name := range names {
 		if id, ok := all[name]; ok {
@@ -105,9 +114,13 @@ func lookupSupported[T any](all map[string]T, names []string) (out []T) {
 	return out
 }
 
-// comply narrows the parameters to FIPS_202205 (SP 800-52 Rev. 2 as Envoy and BoringSSL read it): TLS 1.2
-// and 1.3, AES-GCM with ECDHE, P-256 and P-384. crypto/tls cannot leave ChaCha20 out of TLS 1.3, so a
-// connection that ends up with it is closed after the handshake.
+// applyCompliancePolicy restricts the parameters to FIPS_202205, the only
+// supported policy. The policy is SP 800-52 Rev. 2 as Envoy and BoringSSL
+// interpret it: TLS 1.2 and 1.3, AES-GCM with ECDHE, and the curves P-256 and
+// P-384.
+//
+// crypto/tls cannot disable ChaCha20 in TLS 1.3, so a connection that
+// negotiates it is closed after the handshake.
 func (o *tlsParams) applyCompliancePolicy(policy tlsv3.TlsParameters_CompliancePolicy) error {
 	const path = paramsFieldPath + ".compliance_policies"
 	if policy != tlsv3.TlsParameters_FIPS_202205 {
@@ -128,7 +141,8 @@ func (o *tlsParams) applyCompliancePolicy(policy tlsv3.TlsParameters_ComplianceP
 	return nil
 }
 
-// config returns the settings that servers and clients share.
+// baseConfig returns a tls.Config with the settings that servers and clients
+// share, and with the given ALPN protocols.
 func (o *tlsParams) baseConfig(alpn []string) *tls.Config {
 	return &tls.Config{
 		MinVersion:       o.minVersion,
@@ -136,15 +150,19 @@ func (o *tlsParams) baseConfig(alpn []string) *tls.Config {
 		CipherSuites:     o.cipherSuites,
 		CurvePreferences: o.curves,
 		NextProtos:       slices.Clone(alpn),
-		// Sessions are not resumed: each connection shows its certificate, so that trust that has ended
-		// is not carried on, and ztunnel does not ask for it.
+		// Disable session resumption, so that every connection presents its
+		// certificate and withdrawn trust is not carried over. ztunnel does not
+		// use resumption.
 		SessionTicketsDisabled: true,
-		// Small records first help a browser's first paint and only cost system calls in a mesh.
+		// Small initial records speed up a browser's first paint. In a mesh,
+		// they only add system calls.
 		DynamicRecordSizingDisabled: true,
 	}
 }
 
-// checkNegotiated refuses what crypto/tls could not be told to avoid.
+// checkNegotiated returns an error if cs uses a cipher suite that the
+// compliance policy forbids. crypto/tls cannot be configured to avoid all such
+// suites.
 func (o *tlsParams) checkNegotiated(cs *tls.ConnectionState) error {
 	if len(o.allowedSuites) > 0 && !slices.Contains(o.allowedSuites, cs.CipherSuite) {
 		return fmt.Errorf("cipher suite %s is not allowed by the compliance policy",

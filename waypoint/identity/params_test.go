@@ -11,7 +11,8 @@ import (
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 )
 
-// What tls_params come to: versions, curves and suites, or the error.
+// TestCompileTLSParams verifies the versions, curves and cipher suites, or the
+// error, that each tls_params value produces.
 func TestCompileTLSParams(t *testing.T) {
 	for _, c := range []struct {
 		params         string
@@ -45,7 +46,7 @@ func TestCompileTLSParams(t *testing.T) {
 		{
 			`{"cipher_suites":["AES128-SHA"],"tls_minimum_protocol_version":"TLSv1_3"}`,
 			"1.3-1.3 [X25519 CurveP256] []", "1.3-1.3 [X25519 CurveP256] []",
-		}, // the list is for 1.2
+		}, // the list applies only to TLS 1.2
 		{
 			`{"cipher_suites":["ECDHE-RSA-AES128-GCM-SHA256","ECDHE-RSA-CHACHA20-POLY1305"],"compliance_policies":["FIPS_202205"]}`,
 			"1.2-1.3 [CurveP256 CurveP384] [TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256]",

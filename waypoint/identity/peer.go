@@ -9,23 +9,31 @@ import (
 	"strings"
 )
 
-// Peer is what a finished handshake proved, in the forms that policy, filter state, access log and
-// forwarded-client-cert need.
+// Peer holds the identities that a completed handshake has authenticated, in
+// the forms needed for policies, filter state, access logs and the
+// x-forwarded-client-cert header.
 type Peer struct {
-	// URISAN is the peer's identity: its first `spiffe://` URI SAN, else its first URI SAN, else "".
-	// Envoy's %DOWNSTREAM_PEER_URI_SAN% joins all URI SANs with commas. A SPIFFE certificate has exactly
-	// one, and the HBONE port holds peers to that, so the two agree wherever policy looks.
+	// URISAN is the peer's identity. It is the first spiffe:// URI SAN, or the
+	// first URI SAN if there is no such name, or empty.
+	//
+	// Envoy's %DOWNSTREAM_PEER_URI_SAN% joins all URI SANs with commas. A
+	// SPIFFE certificate has exactly one, and the HBONE port enforces that, so
+	// both values are equal wherever policies use them.
 	URISAN string
-	// URISANs and DNSSANs list all names of each kind, in certificate order.
+	// URISANs and DNSSANs list all of the peer's URI and DNS names, in
+	// certificate order.
 	URISANs, DNSSANs []string
-	// Subject in RFC 2253 form, as %DOWNSTREAM_PEER_SUBJECT%; "" for Istio's certificates.
+	// Subject is the peer certificate's subject in RFC 2253 form, as in
+	// %DOWNSTREAM_PEER_SUBJECT%. It is empty for Istio's certificates.
 	Subject string
-	// LocalURISAN is the first URI SAN of our own certificate in this handshake.
+	// LocalURISAN is the URI SAN of the certificate that this proxy presented
+	// in the handshake.
 	LocalURISAN string
 }
 
-// peerOf reads a finished handshake. local is the certificate that was presented, which
-// [tls.ConnectionState] does not hold; nil when none was. Nothing is verified again.
+// peerFromState returns the identities of the completed handshake cs, without
+// verifying them again. local is the certificate that this proxy presented,
+// which [tls.ConnectionState] does not record. It is nil if none was presented.
 func peerFromState(cs *tls.ConnectionState, local *tls.Certificate) (p Peer) {
 	if local != nil && local.Leaf != nil {
 		p.LocalURISAN = certIdentity(local.Leaf)
@@ -37,17 +45,21 @@ func peerFromState(cs *tls.ConnectionState, local *tls.Certificate) (p Peer) {
 	return p
 }
 
-// subjectAltName is the extension's object identifier, RFC 5280 section 4.2.1.6.
+// oidSubjectAltName is the object identifier of the subjectAltName extension
+// (RFC 5280, section 4.2.1.6).
 var oidSubjectAltName = asn1.ObjectIdentifier{2, 5, 29, 17}
 
-// uriName is the identifier octet of a uniformResourceIdentifier [6] in a subjectAltName.
+// uriSANTag is the ASN.1 identifier octet of a uniformResourceIdentifier [6] in
+// a subjectAltName.
 const uriSANTag = 0x86
 
-// uriSANs returns the URI names of a certificate byte for byte: net/url re-encodes what it prints, and policy must compare what the
-// CA signed.
+// uriSANs returns the URI SANs of c exactly as they are encoded. net/url
+// re-encodes URLs when it prints them, but policies must compare the bytes that
+// the CA signed.
 //
-// Only the names that crypto/x509 has read count. It passes over names of other encodings, such as a constructed one, and so do CAs that
-// check what they are asked to sign. If the names here are not those of c.URIs, none counts.
+// Only names that crypto/x509 has parsed are returned. That package skips names
+// with other encodings, such as constructed ones, and so do CAs that check the
+// requests they sign. If the raw names differ from c.URIs, uriSANs returns nil.
 func uriSANs(c *x509.Certificate) []string {
 	if len(c.URIs) == 0 {
 		return nil
@@ -59,7 +71,9 @@ func uriSANs(c *x509.Certificate) []string {
 		}
 		var names []asn1.RawValue
 		if rest, err := asn1.Unmarshal(ext.Value, &names); err != nil || len(rest) > 0 {
-			return nil // crypto/x509 has parsed the same bytes, so this is not reached
+			// This is unreachable, because crypto/x509 has parsed the same
+			// bytes.
+			return nil
 		}
 		for _, n := range names {
 			if n.FullBytes[0] == uriSANTag {

@@ -22,7 +22,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// inMemory returns a listener and the options by which a gRPC client reaches it, for tests in simulated time.
+// newInMemoryListener returns an in-memory listener and the gRPC dial options
+// that connect to it, for tests in simulated time.
 func newInMemoryListener() (net.Listener, []grpc.DialOption) {
 	ln := bufconn.Listen(1 << 16)
 	return ln, []grpc.DialOption{
@@ -30,7 +31,8 @@ func newInMemoryListener() (net.Listener, []grpc.DialOption) {
 	}
 }
 
-// simulation is a source with its store, and a CA that issues certificates for an hour, in simulated time.
+// A csrSimulation runs a csrSource and its store in simulated time, against a
+// CA that issues one-hour certificates.
 type csrSimulation struct {
 	ca     *fakeCAServer
 	source *csrSource
@@ -41,7 +43,8 @@ type csrSimulation struct {
 	attempts []caAttempt
 }
 
-// attempt is what CSRConfig.Observe hears of a request.
+// A caAttempt records one request to the CA, as reported to
+// CSRConfig.OnRequestDone.
 type caAttempt struct {
 	endTime time.Time
 	latency time.Duration
@@ -72,13 +75,15 @@ func (s *csrSimulation) observedAttempts() []caAttempt {
 	return slices.Clone(s.attempts)
 }
 
-// renew asks for one certificate.
+// renew requests one certificate from the CA.
 func (s *csrSimulation) renew(ctx context.Context) error {
 	_, err := s.source.renew(ctx, s.store)
 	return err
 }
 
-// An external signer waits for somebody to approve the request. The pod waits with it, says so, and asks once.
+// TestSlowCA simulates an external signer that waits for manual approval. It
+// verifies that the source keeps waiting, logs that it does, and sends only one
+// request.
 func TestSlowCA(t *testing.T) {
 	runCSRSimulation(t, func(t *testing.T, s *csrSimulation) {
 		s.ca.withLock(func() { s.ca.delay = 70 * time.Second })
@@ -98,7 +103,8 @@ func TestSlowCA(t *testing.T) {
 	})
 }
 
-// A CA that has forgotten a request is asked again after ten minutes.
+// TestUnresponsiveCAIsRetried verifies that a request that the CA has lost is
+// retried after ten minutes.
 func TestUnresponsiveCAIsRetried(t *testing.T) {
 	runCSRSimulation(t, func(t *testing.T, s *csrSimulation) {
 		s.ca.withLock(func() { s.ca.delay = time.Hour })
@@ -113,18 +119,21 @@ func TestUnresponsiveCAIsRetried(t *testing.T) {
 	})
 }
 
-// span is the least and the most that a pause with jitter may be.
+// A delayRange is the shortest and longest allowed value of a delay with
+// jitter.
 type delayRange struct{ shortest, longest time.Duration }
 
 func (s delayRange) contains(d time.Duration) bool { return s.shortest <= d && d <= s.longest }
 
-// upTo is a pause between two rounds of attempts: from the half of so many seconds to all of them.
+// backoffRange returns the range of a jittered backoff delay, from half the
+// given number of seconds to the full number.
 func backoffRange(seconds float64) delayRange {
 	d := time.Duration(seconds * float64(time.Second))
 	return delayRange{d / 2, d}
 }
 
-// When the CA is asked again, by what it has answered.
+// TestCARetryDelays verifies the delay before the next request for each kind of
+// response from the CA.
 func TestCARetryDelays(t *testing.T) {
 	type step struct {
 		wantCode codes.Code
@@ -133,7 +142,8 @@ func TestCARetryDelays(t *testing.T) {
 	about := func(ms time.Duration) delayRange {
 		return delayRange{ms * 900 * time.Microsecond, ms * 1100 * time.Microsecond}
 	}
-	// A round ends with the first answer, or with the fifth if the code is one that Istio retries.
+	// A round ends after one response, or after five if Istio retries the
+	// status code.
 	rounds := func(code codes.Code, quick bool, seconds ...float64) (steps []step) {
 		for _, s := range seconds {
 			if quick {
@@ -144,7 +154,8 @@ func TestCARetryDelays(t *testing.T) {
 		}
 		return steps
 	}
-	signed := []step{{codes.OK, delayRange{29*time.Minute + 23*time.Second, 30*time.Minute + 36*time.Second}}} // 49 to 51 % of an hour
+	// 49% to 51% of an hour.
+	signed := []step{{codes.OK, delayRange{29*time.Minute + 23*time.Second, 30*time.Minute + 36*time.Second}}}
 	for name, steps := range map[string][]step{
 		"at half of each life":          slices.Concat(signed, signed),
 		"a refused token":               rounds(codes.Unauthenticated, false, 0.5, 1, 2, 4, 8, 16, 30, 30),
@@ -180,7 +191,9 @@ func TestCARetryDelays(t *testing.T) {
 	}
 }
 
-// Proxies that began together must not ask together: pauses use all of their span, and no more.
+// TestJitterCoversDelayRange verifies that delays cover their whole range and
+// never exceed it, so that proxies that started together do not call the CA
+// together.
 func TestJitterCoversDelayRange(t *testing.T) {
 	now := time.Now()
 	renewal := func(ratio, jitter float64, life time.Duration) func() time.Duration {
@@ -211,7 +224,8 @@ func TestJitterCoversDelayRange(t *testing.T) {
 		for i := range pauses {
 			pauses[i] = c.pause()
 		}
-		// That none of so many falls into the first or last 200th of the span has a chance below 10^-21.
+		// The probability that no sample falls into the first or last 1/200 of
+		// the range is below 10^-21.
 		edge := (c.longest - c.shortest) / 200
 		if least, most := slices.Min(pauses), slices.Max(pauses); !(delayRange{c.shortest,
 			c.shortest + edge}).contains(least) || !(delayRange{c.longest - edge, c.longest}).contains(most) {
@@ -220,7 +234,8 @@ func TestJitterCoversDelayRange(t *testing.T) {
 	}
 }
 
-// The log counts failures, and says what was issued.
+// TestCertificateRequestLogging verifies that the log counts failed requests
+// and describes the issued certificate.
 func TestCertificateRequestLogging(t *testing.T) {
 	runCSRSimulation(t, func(t *testing.T, s *csrSimulation) {
 		errUnauthenticated := status.Error(codes.Unauthenticated, "who are you")
@@ -245,7 +260,8 @@ func TestCertificateRequestLogging(t *testing.T) {
 	})
 }
 
-// A source that is told to end asks no more and complains of nothing, wherever it waits.
+// TestCancelStopsCertificateRequests verifies that a canceled source sends no
+// more requests and logs nothing, regardless of where it was waiting.
 func TestCancelStopsCertificateRequests(t *testing.T) {
 	for name, prepare := range map[string]func(*fakeCAServer){
 		"for an answer":    func(ca *fakeCAServer) { ca.delay = time.Hour },
@@ -276,7 +292,8 @@ func TestCancelStopsCertificateRequests(t *testing.T) {
 	}
 }
 
-// What a request needs of files and settings. Without it the CA is not asked.
+// TestMissingInputsPreventCARequest verifies that the CA is not called if a
+// required file or setting is missing or invalid.
 func TestMissingInputsPreventCARequest(t *testing.T) {
 	for name, c := range map[string]struct {
 		prepare func(*testing.T, *csrSource)
@@ -316,7 +333,8 @@ func TestMissingInputsPreventCARequest(t *testing.T) {
 	}
 }
 
-// The token may be in another file than Istio's.
+// TestCustomTokenFile verifies that the token can be read from a file other
+// than Istio's default.
 func TestCustomTokenFile(t *testing.T) {
 	ca, cfg := startCA(t)
 	ca.withLock(func() { ca.token = "another" })
@@ -326,7 +344,6 @@ func TestCustomTokenFile(t *testing.T) {
 	wantError(t, err, "")
 }
 
-// What is not set is not sent.
 func TestUnsetCSRMetadataIsOmitted(t *testing.T) {
 	runCSRSimulation(t, func(t *testing.T, s *csrSimulation) {
 		s.source.ClusterID, s.source.CertSigner = "", ""
@@ -339,7 +356,8 @@ func TestUnsetCSRMetadataIsOmitted(t *testing.T) {
 	})
 }
 
-// A certificate is not taken without roots that can be used.
+// TestCAResponseWithoutRootsIsRejected verifies that an issued certificate is
+// not used unless the response also has usable roots.
 func TestCAResponseWithoutRootsIsRejected(t *testing.T) {
 	for _, roots := range []string{"rubbish", ""} {
 		runCSRSimulation(t, func(t *testing.T, s *csrSimulation) {
@@ -352,7 +370,8 @@ func TestCAResponseWithoutRootsIsRejected(t *testing.T) {
 	}
 }
 
-// The elements of an answer may or may not end their last line.
+// TestCAResponseNewlinesAreNormalized verifies that the PEM elements of a CA
+// response are joined correctly with or without trailing newlines.
 func TestCAResponseNewlinesAreNormalized(t *testing.T) {
 	got := testutil.Must(parseCAResponse([]string{"leaf", "first\n\n", "second\n", "root"}))
 	if string(got.chain) != "leaf\nfirst\nsecond\n" || string(got.root) != "root" {
@@ -360,7 +379,9 @@ func TestCAResponseNewlinesAreNormalized(t *testing.T) {
 	}
 }
 
-// OUTPUT_CERTS is a copy for others: the certificate is in use whether or not it can be written.
+// TestOutputCertsWritesIssuedFiles verifies that OUTPUT_CERTS receives the
+// issued certificate. The files are only a copy for other processes, so the
+// certificate is used even if they cannot be written.
 func TestOutputCertsWritesIssuedFiles(t *testing.T) {
 	runCSRSimulation(t, func(t *testing.T, s *csrSimulation) {
 		s.source.outputDir = filepath.Join(s.source.rootDir, "out")
@@ -380,7 +401,8 @@ func TestOutputCertsWritesIssuedFiles(t *testing.T) {
 	})
 }
 
-// The sizes of RSA keys that peers accept.
+// TestRSAKeySizeLimits verifies that only the RSA key sizes that peers accept
+// are allowed.
 func TestRSAKeySizeLimits(t *testing.T) {
 	for kind, want := range map[KeyKind]string{
 		{RSABits: 2047}: "invalid WORKLOAD_RSA_KEY_SIZE 2047", {RSABits: 2048}: "", {RSABits: 8192}: "",

@@ -13,14 +13,18 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// maxRegexSize bounds a SAN pattern. Istio's patterns are trust-domain prefixes of a few dozen bytes;
-// RE2 runs in linear time, so the bound only limits the compiled program's memory.
+// maxRegexSize limits the length of a SAN regular expression, in bytes. Istio's
+// patterns are trust domain prefixes of a few dozen bytes. RE2 runs in linear
+// time, so the limit only restricts the memory of the compiled expression.
 const maxRegexSize = 8 << 10
 
-// sanMatcher decides whether one certificate carries a name of the right kind that matches.
+// A sanMatcher matches certificates that have a subject alternative name of a
+// given type that fits a pattern.
 type sanMatcher struct {
-	sanTypes    []tlsv3.SubjectAltNameMatcher_SanType
-	exact       string // set for exact matchers, which DNS names compare by wildcard rules
+	sanTypes []tlsv3.SubjectAltNameMatcher_SanType
+	// exact is set for exact matchers. DNS names are compared with it using
+	// wildcard rules.
+	exact       string
 	pattern     authz.Pattern
 	description string // for error messages
 }
@@ -62,7 +66,8 @@ func newSANMatcher(path string, m *tlsv3.SubjectAltNameMatcher) (sanMatcher, err
 	return compileSANMatcher(path+".matcher", m.GetMatcher(), m.GetSanType())
 }
 
-// anySAN lists the kinds that the deprecated, untyped match_subject_alt_names looks at in Envoy.
+// allSANTypes lists the supported SAN types. Envoy's deprecated, untyped
+// match_subject_alt_names checks all of them.
 var allSANTypes = []tlsv3.SubjectAltNameMatcher_SanType{
 	tlsv3.SubjectAltNameMatcher_DNS, tlsv3.SubjectAltNameMatcher_URI,
 	tlsv3.SubjectAltNameMatcher_EMAIL, tlsv3.SubjectAltNameMatcher_IP_ADDRESS,
@@ -101,9 +106,10 @@ func compileSANMatcher(
 	return out, nil
 }
 
-// dnsNameMatch compares a wanted host name with a DNS name of a certificate, which may begin with a
-// whole-label wildcard (RFC 9525 section 6.3). Envoy also takes wildcards inside a label
-// ("w*.example.com"), which the RFC has withdrawn; those do not match here.
+// dnsNameMatch reports whether the host name want matches the certificate's DNS
+// name have, ignoring case. have may start with a whole-label wildcard (RFC
+// 9525, section 6.3). Envoy also accepts wildcards inside a label, such as
+// "w*.example.com". The RFC has withdrawn those, and they do not match here.
 func dnsNameMatch(want, have string) bool {
 	want, have = strings.ToLower(want), strings.ToLower(have)
 	if want == have {
@@ -117,8 +123,8 @@ func dnsNameMatch(want, have string) bool {
 	return ok && label != "" && tail == rest
 }
 
-// hostMatches reports whether a certificate names host, a DNS name or an IP address. It serves
-// auto_sni_san_validation and auto_san_validation.
+// hostMatches reports whether c is valid for host, which is a DNS name or an IP
+// address. It implements auto_sni_san_validation and auto_san_validation.
 func hostMatches(c *x509.Certificate, host string) bool {
 	if ip := net.ParseIP(host); ip != nil {
 		return slices.ContainsFunc(c.IPAddresses, ip.Equal)

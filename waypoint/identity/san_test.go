@@ -12,7 +12,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// Which names of a certificate a matcher takes: it looks at its own kind alone, and compares the whole name.
+// TestSANMatcher verifies that a matcher checks only the names of its own SAN
+// type, and that exact and regex patterns must match the whole name.
 func TestSANMatcher(t *testing.T) {
 	chain, _ := newTestCA(t, "mesh", nil).issue(t, leafSpec{
 		dns: []string{"api.example.com", "*.wild.example.com"}, ips: []net.IP{net.IPv4(10, 0, 0, 1)},
@@ -20,7 +21,8 @@ func TestSANMatcher(t *testing.T) {
 	})
 	c := testutil.Must(parseCertificates(chain))[0]
 	c.EmailAddresses = []string{"joe@example.com"}
-	c.DNSNames = append(c.DNSNames, "*.", "10.0.0.2") // which names no host, and no address
+	// These DNS names match no host and no address.
+	c.DNSNames = append(c.DNSNames, "*.", "10.0.0.2")
 	for _, m := range []struct {
 		kind, pattern string
 		want          bool

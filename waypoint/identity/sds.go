@@ -24,28 +24,31 @@ import (
 	secretv3 "github.com/envoyproxy/go-control-plane/envoy/service/secret/v3"
 )
 
-// sdsSource takes certificate and roots from an SDS server on a Unix socket, such as SPIRE's agent, as Envoy does under Istio's agent: one stream for each secret.
-// The server knows by the socket who asks. It renews by itself.
+// An sdsSource is a [Source] that receives the certificate and the roots from
+// an SDS server on a Unix socket, such as the SPIRE agent. Like Envoy under
+// Istio's agent, it opens one stream per secret. The server identifies the
+// workload through the socket, and renews certificates without a request.
 type sdsSource struct {
 	socket string
 	node   *corev3.Node
 	log    *slog.Logger
 
-	dialOptions []grpc.DialOption // tests connect in memory
+	dialOptions []grpc.DialOption // lets tests connect in memory
 }
 
 const secretTypeURL = "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.Secret"
 
 func (s *sdsSource) String() string { return "SDS server at " + s.socket }
 
-// Run implements [Source]. Until the server knows this workload, and while it is away, it is asked again.
+// Run implements [Source]. It keeps retrying while the SDS server is
+// unreachable or has not registered this workload.
 func (s *sdsSource) Run(ctx context.Context, store *Store) error {
 	conn, err := grpc.NewClient("unix:"+s.socket,
 		append([]grpc.DialOption{grpc.WithTransportCredentials(insecure.NewCredentials())}, s.dialOptions...)...)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = conn.Close() }() // nothing is under way any more
+	defer func() { _ = conn.Close() }() // no calls are in flight by then
 	client := secretv3.NewSecretDiscoveryServiceClient(conn)
 	var streams sync.WaitGroup
 	for name, apply := range map[string]func(*tlsv3.Secret) error{
@@ -64,7 +67,7 @@ func (s *sdsSource) Run(ctx context.Context, store *Store) error {
 				wait := backoffDelay(failures, maxStartupBackoff)
 				s.log.Warn("failed to get a secret from the SDS server; retrying", "secret", name, "socket", s.socket,
 					"in", wait.Round(time.Millisecond), "error", addSDSHint(err))
-				_ = sleepContext(ctx, wait) // the loop sees its end
+				_ = sleepContext(ctx, wait) // the loop condition checks ctx
 			}
 		})
 	}
@@ -72,7 +75,8 @@ func (s *sdsSource) Run(ctx context.Context, store *Store) error {
 	return ctx.Err()
 }
 
-// explainSDS says what to do about the refusals that SPIRE's agent has for a workload that is not registered.
+// addSDSHint adds troubleshooting advice to err if it is one of the errors that
+// the SPIRE agent returns for an unregistered workload.
 func addSDSHint(err error) error {
 	switch grpcstatus.Code(err) {
 	case codes.InvalidArgument, codes.PermissionDenied:
@@ -82,7 +86,9 @@ func addSDSHint(err error) error {
 	return err
 }
 
-// follow keeps one secret current for as long as its stream lasts. got tells whether the server has sent one that is good.
+// streamSecret subscribes to the named secret and calls apply for each version
+// until the stream fails. applied reports whether at least one version was
+// accepted.
 func (s *sdsSource) streamSecret(
 	ctx context.Context, client secretv3.SecretDiscoveryServiceClient, name string, apply func(*tlsv3.Secret) error,
 ) (applied bool, err error) {
@@ -95,7 +101,9 @@ func (s *sdsSource) streamSecret(
 	request := &discoveryv3.DiscoveryRequest{Node: s.node, TypeUrl: secretTypeURL, ResourceNames: []string{name}}
 	for {
 		if err := stream.Send(request); err != nil {
-			_, err = stream.Recv() // Send says no more than that the stream is over
+			// Send only reports that the stream has ended. Recv returns the
+			// cause.
+			_, err = stream.Recv()
 			return applied, err
 		}
 		response, err := stream.Recv()
@@ -142,7 +150,9 @@ func applyCertificateSecret(store *Store, in *tlsv3.Secret) error {
 	return store.SetWorkloadCertificate(chain, key)
 }
 
-// setRoots takes the roots of the mesh, or with SPIFFE's validator those of several trust domains.
+// applyRootsSecret stores the trust bundle from the SDS secret in. The secret
+// holds either the roots of the mesh or, with the SPIFFE validator, the roots
+// of several trust domains.
 func applyRootsSecret(store *Store, in *tlsv3.Secret) error {
 	v := in.GetValidationContext()
 	custom := v.GetCustomValidatorConfig()
@@ -171,12 +181,20 @@ func applyRootsSecret(store *Store, in *tlsv3.Secret) error {
 	return store.SetTrustDomains(domains)
 }
 
-// socketPoll is how often a socket is looked for that is still to come.
+// socketPollInterval is how often findSDSSocket checks for an SDS server while
+// waiting for it to start.
 const socketPollInterval = 100 * time.Millisecond
 
-// external tells whether an SDS server gives this workload its certificate, and at which socket. That is so if the socket has a name of its own, if a server listens
-// there, and if the folder cannot be written to: then somebody has mounted it, as SPIFFE's CSI driver does, and its server is not there yet. A certificate of istiod would give
-// the workload another identity than its operator chose.
+// findSDSSocket reports whether an external SDS server provides this workload's
+// certificate, and returns the path of its socket. A server is assumed in any
+// of these cases:
+//   - A non-default socket name is configured.
+//   - The socket directory is mounted read-only, as the SPIFFE CSI driver does.
+//     The server may not have started yet.
+//   - A server listens on the default socket within c.SDSTimeout.
+//
+// Falling back to istiod in these cases would give the workload a different
+// identity from the one its operator chose.
 func findSDSSocket(c SourceConfig) (socket string, found bool, err error) {
 	name := cmp.Or(c.SDSSocket, defaultSDSSocket)
 	if filepath.Base(name) != name {
@@ -192,7 +210,9 @@ func findSDSSocket(c SourceConfig) (socket string, found bool, err error) {
 		return socket, true, nil
 	}
 	for end := time.Now().Add(c.SDSTimeout); ; time.Sleep(socketPollInterval) {
-		if isListening(socket) { // a file that nobody listens on is a leftover, as Istio's agent sees it too
+		// A socket file without a listener is stale. Istio's agent ignores it
+		// too.
+		if isListening(socket) {
 			return socket, true, nil
 		}
 		if !time.Now().Before(end) {
@@ -201,13 +221,13 @@ func findSDSSocket(c SourceConfig) (socket string, found bool, err error) {
 	}
 }
 
-// foreign tells whether a folder is mounted so that nobody here can write to it.
+// isReadOnlyMount reports whether dir is on a read-only file system.
 func isReadOnlyMount(dir string) bool {
 	f, err := os.CreateTemp(dir, ".mine-")
 	if err != nil {
 		return errors.Is(err, syscall.EROFS)
 	}
 	_ = f.Close()
-	_ = os.Remove(f.Name()) // an empty file in a folder of our own harms nobody
+	_ = os.Remove(f.Name()) // a leftover empty file is harmless
 	return false
 }

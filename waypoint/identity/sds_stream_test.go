@@ -32,8 +32,9 @@ func newSDSResponse(version string, sec *tlsv3.Secret) *discoveryv3.DiscoveryRes
 	}
 }
 
-// fickleAgent is an SDS server that ends the streams for the certificate with one code after the other; with OK it sends the certificate first.
-// All other streams it leaves waiting.
+// A flakySDSServer ends each successive stream for the workload certificate
+// with the next code in endCodes. For codes.OK, it sends the certificate first.
+// All other streams stay open without a response.
 type flakySDSServer struct {
 	secretv3.UnimplementedSecretDiscoveryServiceServer
 	certificate *tlsv3.Secret
@@ -64,7 +65,9 @@ func (a *flakySDSServer) StreamSecrets(stream secretv3.SecretDiscoveryService_St
 	return status.Error(a.endCodes[n], "no")
 }
 
-// An SDS server is asked again within two seconds, and sooner after it has sent a secret. The log has each failure, but not the source's own end.
+// TestSDSReconnectDelays verifies that the source reconnects to an SDS server
+// within two seconds, and sooner after it has received a secret. Every failure
+// is logged, but the cancellation of the source is not.
 func TestSDSReconnectDelays(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const unregistered = "retrying…check that the workload is registered"
@@ -89,7 +92,7 @@ func TestSDSReconnectDelays(t *testing.T) {
 		ln, options := newInMemoryListener()
 		server := grpc.NewServer()
 		secretv3.RegisterSecretDiscoveryServiceServer(server, a)
-		go func() { _ = server.Serve(ln) }() // ends with Stop
+		go func() { _ = server.Serve(ln) }() // returns after Stop
 		defer server.Stop()
 
 		var log logBuffer
@@ -114,12 +117,13 @@ func TestSDSReconnectDelays(t *testing.T) {
 	})
 }
 
-// scriptedStream is a client of SDS and its one stream, which gives its answers and then an error.
+// A scriptedStream is a fake SDS client and its only stream. The stream returns
+// the scripted responses and then an error.
 type scriptedStream struct {
 	secretv3.SecretDiscoveryServiceClient
 	grpc.ClientStream
-	closed    bool // there is no stream
-	maxSends  int  // how many requests it takes
+	closed    bool // opening or reading the stream fails
+	maxSends  int  // number of requests that Send accepts
 	responses []*discoveryv3.DiscoveryResponse
 	sent      []string
 }
@@ -156,7 +160,9 @@ func (s *scriptedStream) Recv() (*discoveryv3.DiscoveryResponse, error) {
 	return response, nil
 }
 
-// A good secret is confirmed with its version; a bad one is refused with the reason and the last good version.
+// TestSDSAckAndNack verifies that a valid secret is acknowledged with its
+// version, and that an invalid secret is NACKed with the reason and the last
+// good version.
 func TestSDSAckAndNack(t *testing.T) {
 	type answers = []*discoveryv3.DiscoveryResponse
 	good, bad := newSDSResponse("1", &tlsv3.Secret{Name: "a"}), newSDSResponse("2", &tlsv3.Secret{Name: "b"})
@@ -198,7 +204,9 @@ func TestSDSAckAndNack(t *testing.T) {
 	}
 }
 
-// WORKLOAD_IDENTITY_SOCKET_TIMEOUT: the socket is looked for ten times a second, and then the CA is asked. The search leaves no file behind.
+// TestSDSSocketTimeout verifies that the socket is polled ten times per second
+// until WORKLOAD_IDENTITY_SOCKET_TIMEOUT expires, and that the CA is used after
+// that. The check must leave no file behind.
 func TestSDSSocketTimeout(t *testing.T) {
 	for _, c := range []struct {
 		appearsAfter, waits time.Duration
@@ -208,7 +216,8 @@ func TestSDSSocketTimeout(t *testing.T) {
 		{time.Hour, time.Second, "CA "},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			root := testutil.Must(os.MkdirTemp("", "sds")) // t.TempDir can exceed the length of a socket's path
+			// t.TempDir can exceed the maximum length of a socket path.
+			root := testutil.Must(os.MkdirTemp("", "sds"))
 			defer removeFile(t, root)
 			dir := filepath.Join(root, sdsSocketDir)
 			wantError(t, os.MkdirAll(dir, 0o700), "")

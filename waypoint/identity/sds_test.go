@@ -27,12 +27,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// agent is an SDS server that answers as SPIRE's agent does (pkg/agent/endpoints/sdsv3): it knows the names "default" and "ROOTCA", refuses all others and every
-// workload that is not registered, sends a secret again when it has changed, and passes over requests with another nonce than its last.
+// A fakeSPIREAgent is an SDS server that behaves like the SPIRE agent
+// (pkg/agent/endpoints/sdsv3). It serves the names "default" and "ROOTCA", and
+// rejects all other names and all unregistered workloads. It resends a secret
+// when it changes, and ignores requests that do not carry its latest nonce.
 type fakeSPIREAgent struct {
 	secretv3.UnimplementedSecretDiscoveryServiceServer
 	mu             sync.Mutex
-	secrets        map[string]*tlsv3.Secret // nil: the workload is not registered
+	secrets        map[string]*tlsv3.Secret // nil if the workload is not registered
 	version        int
 	changed        chan struct{} // closed at the next change
 	ackedVersions  map[string]string
@@ -80,7 +82,7 @@ func (a *fakeSPIREAgent) StreamSecrets(stream secretv3.SecretDiscoveryService_St
 		}
 	}()
 	var last *discoveryv3.DiscoveryRequest
-	var open []string // nonces of answers that the client has not spoken of yet
+	var open []string // nonces of unacknowledged responses
 	nonce, sent := "", ""
 	secrets, version, changed := a.snapshot()
 	for {
@@ -94,7 +96,7 @@ func (a *fakeSPIREAgent) StreamSecrets(stream secretv3.SecretDiscoveryService_St
 				a.recordProtocolError("nonce %q, want %q", r.GetResponseNonce(), want)
 				continue
 			}
-			if want != nonce { // a newer answer has crossed it
+			if want != nonce { // a newer response has superseded it
 				continue
 			}
 			if nonce == "" && r.GetNode().GetId() == "" {
@@ -135,7 +137,8 @@ func (a *fakeSPIREAgent) StreamSecrets(stream secretv3.SecretDiscoveryService_St
 	}
 }
 
-// listen serves at a socket until the test, or the function that it returns, ends it.
+// listen serves on the Unix socket until the test ends or the returned function
+// is called.
 func (a *fakeSPIREAgent) listen(t *testing.T, socket string) (end func()) {
 	t.Helper()
 	if err := os.MkdirAll(filepath.Dir(socket), 0o750); err != nil {
@@ -144,7 +147,7 @@ func (a *fakeSPIREAgent) listen(t *testing.T, socket string) (end func()) {
 	server := grpc.NewServer()
 	secretv3.RegisterSecretDiscoveryServiceServer(server, a)
 	l := testutil.Must(net.Listen("unix", socket))
-	go func() { _ = server.Serve(l) }() // ends with Stop
+	go func() { _ = server.Serve(l) }() // returns after Stop
 	t.Cleanup(server.Stop)
 	return server.Stop
 }
@@ -163,9 +166,12 @@ func newSPIFFEBundleSecret(domains map[string][]byte) *tlsv3.Secret {
 		}}}
 }
 
-// SPIRE's agent gives a workload its certificate, and the next one, also after it was away.
+// TestSPIRECertificateRotation verifies that the source receives the initial
+// and renewed certificates from a SPIRE agent, including after the agent
+// restarts.
 func TestSPIRECertificateRotation(t *testing.T) {
-	dir := testutil.Must(os.MkdirTemp("", "sds")) // t.TempDir can exceed the length of a socket's path
+	// t.TempDir can exceed the maximum length of a socket path.
+	dir := testutil.Must(os.MkdirTemp("", "sds"))
 	defer func() { _ = os.RemoveAll(dir) }()
 	socket := filepath.Join(dir, sdsSocketDir, "socket")
 	a := &fakeSPIREAgent{changed: make(chan struct{}), ackedVersions: map[string]string{}}
@@ -196,7 +202,7 @@ func TestSPIRECertificateRotation(t *testing.T) {
 			return store.SecretError(TrustBundle) == nil && e != nil && e.Chain[0].SerialNumber.String() == serial
 		})
 	}
-	// It is not registered at first.
+	// The workload is not registered until this point.
 	roots := newSPIFFEBundleSecret(map[string][]byte{"mesh.example": ca.pem, "partner.example": other.pem})
 	first, serial := issue()
 	a.setSecrets(first, roots)
@@ -204,10 +210,10 @@ func TestSPIRECertificateRotation(t *testing.T) {
 	second, serial := issue()
 	a.setSecrets(second, roots)
 	serves(serial)
-	// What cannot be used is refused, and the former one stays.
+	// An unusable secret is rejected, and the previous one stays active.
 	a.setSecrets(newCertificateSecret(WorkloadCertificate, []byte("nonsense"), nil), roots)
 	third, next := issue()
-	end() // the agent is replaced
+	end() // restart the agent
 	serves(serial)
 	a.listen(t, socket)
 	a.setSecrets(third, roots)
@@ -222,7 +228,8 @@ func TestSPIRECertificateRotation(t *testing.T) {
 		t.Error(a.protocolErrors)
 	}
 
-	// Roots of a trust domain vouch for its own identities, and for no other's.
+	// The roots of a trust domain are valid only for the identities of that
+	// domain.
 	v := testutil.Must((&verifierSource{rootDir: dir, entry: store.getOrCreateEntry(TrustBundle, true)}).load())
 	for _, c := range []struct {
 		by   *testCA

@@ -14,28 +14,33 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Names of the two secrets that this process makes itself; istiod refers to them in every HBONE context.
+// These are the SDS names of the two secrets that this process provides itself.
+// istiod refers to them in every HBONE TLS context.
 const (
 	WorkloadCertificate = "default"
 	TrustBundle         = "ROOTCA"
 )
 
-// redacted is what Envoy puts in the place of sensitive bytes.
+// redactedBytes is the placeholder that replaces sensitive data in config
+// dumps, as in Envoy.
 var redactedBytes = []byte("[redacted]")
 
-// secret is one immutable version of a named secret.
+// A secret is one immutable version of a named secret.
 type secret struct {
 	SecretStatus
-	certDigest string // of the certificates: tells apart versions whose bytes come from files
+	// certDigest is a hash of the certificates. It distinguishes versions whose
+	// content is read from files.
+	certDigest string
 
 	certificate *tls.Certificate // nil for a validation context
 
 	validation   *tlsv3.CertificateValidationContext // nil for a certificate
-	skippedRoots []string                            // certificates of the trust bundle that cannot be read
-	domainRoots  trustDomainRoots                    // nil: all anchors vouch for everybody
+	skippedRoots []string                            // roots that could not be parsed
+	domainRoots  trustDomainRoots                    // nil if all anchors apply to all domains
 }
 
-// newSecret parses and checks a tls.v3.Secret. Files it points to are read now and not watched.
+// newSecret parses and validates the tls.v3.Secret in. Files that it refers to
+// are read once and are not watched.
 func newSecret(root, name, version string, now time.Time, in *tlsv3.Secret) (*secret, error) {
 	if err := checkSupportedFields(in); err != nil {
 		return nil, fmt.Errorf("secret %q: %w", name, err)
@@ -103,11 +108,12 @@ func redactCertificate(c *tlsv3.TlsCertificate) {
 		}
 	}
 	if p := c.GetPrivateKeyProvider(); p.GetTypedConfig() != nil {
-		p.ConfigType = nil // holds keys in a form of its own
+		p.ConfigType = nil // may hold keys in a provider-specific form
 	}
 }
 
-// certificateSecret and anchorSecret build the resources that Istio's agent would serve.
+// newCertificateSecret returns the SDS resource that Istio's agent would serve
+// for a certificate chain and its key.
 func newCertificateSecret(name string, chainPEM, keyPEM []byte) *tlsv3.Secret {
 	return &tlsv3.Secret{Name: name, Type: &tlsv3.Secret_TlsCertificate{TlsCertificate: &tlsv3.TlsCertificate{
 		CertificateChain: inlineDataSource(chainPEM), PrivateKey: inlineDataSource(keyPEM),
@@ -122,12 +128,13 @@ func newAnchorSecret(name string, pem, crl []byte) *tlsv3.Secret {
 	return &tlsv3.Secret{Name: name, Type: &tlsv3.Secret_ValidationContext{ValidationContext: ctx}}
 }
 
-// contentVersion names a version of a local secret after its public content, so that equal content has
-// an equal version in config_dump across restarts.
+// contentVersion derives the version string of a local secret from its public
+// content. Equal content therefore has the same version in config_dump across
+// restarts.
 func contentVersion(parts ...[]byte) string {
 	h := sha256.New()
 	for _, p := range parts {
-		_, _ = fmt.Fprintf(h, "%d:", len(p)) // a hash never fails to be written to
+		_, _ = fmt.Fprintf(h, "%d:", len(p)) // writing to a hash never fails
 		_, _ = h.Write(p)
 	}
 	return hex.EncodeToString(h.Sum(nil)[:8])

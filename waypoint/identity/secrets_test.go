@@ -25,7 +25,8 @@ func parseSecretJSON(t testing.TB, text string) *tlsv3.Secret {
 	return m
 }
 
-// subscribe returns a check of the names that a store has told since the last check.
+// recordNotifications subscribes to s. The returned wantNotified function
+// checks the secret names that s has reported since its previous call.
 func recordNotifications(t *testing.T, s *Store) (wantNotified func(names ...string), cancel func()) {
 	var got []string
 	cancel = s.Subscribe(func(name string) {
@@ -41,7 +42,8 @@ func recordNotifications(t *testing.T, s *Store) (wantNotified func(names ...str
 	}, cancel
 }
 
-// Each subscriber hears of each change, until it cancels.
+// TestSubscribersAreNotified verifies that each subscriber is notified of every
+// change until it cancels.
 func TestSubscribersAreNotified(t *testing.T) {
 	a, b := newTestCA(t, "a", nil), newTestCA(t, "b", nil)
 	s := NewStore(StoreOptions{})
@@ -60,7 +62,8 @@ func TestSubscribersAreNotified(t *testing.T) {
 	third(TrustBundle)
 }
 
-// A secret of xDS has changed if its version has, or its message, or the certificates in the files that it names.
+// TestSecretChangeDetection verifies that an xDS secret is treated as changed
+// if its version, its message or the certificates in its files have changed.
 func TestSecretChangeDetection(t *testing.T) {
 	a, b := newTestCA(t, "a", nil), newTestCA(t, "b", nil)
 	now := time.Now()
@@ -92,7 +95,8 @@ func TestSecretChangeDetection(t *testing.T) {
 	}
 }
 
-// xDS takes away only what it has given, and a secret is listed only while it is held or required.
+// TestSecretRemoval verifies that xDS can remove only xDS secrets, and that a
+// secret is listed only while it is present or required.
 func TestSecretRemoval(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	var log logBuffer
@@ -124,7 +128,6 @@ func TestSecretRemoval(t *testing.T) {
 	}
 }
 
-// What xDS may not send as a secret.
 func TestInvalidXDSSecretsAreRejected(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	roots := `{"validation_context": {"trusted_ca": {"inline_string": ` + quoteJSON(ca.pem) + `}`
@@ -153,7 +156,9 @@ func TestInvalidXDSSecretsAreRejected(t *testing.T) {
 	}
 }
 
-// A provider of keys that may fall back does. The dump has neither the key nor the provider's settings, and the message that came stays whole.
+// TestKeyProviderIsRedactedInDump verifies that a private key provider with
+// fallback enabled uses the inline key. The dump must contain neither the key
+// nor the provider's settings, and the received message must not be modified.
 func TestKeyProviderIsRedactedInDump(t *testing.T) {
 	chain, key := newTestCA(t, "mesh", nil).issue(t, leafSpec{})
 	const begin = `{"tls_certificate": {"private_key_provider": {"provider_name": "qat", "fallback": true`
@@ -173,7 +178,8 @@ func TestKeyProviderIsRedactedInDump(t *testing.T) {
 	}
 }
 
-// The version of a local secret is the same in every process, and tells apart where its parts end.
+// TestContentVersionIsStable verifies that the version of a local secret is the
+// same in every process and depends on the boundaries between its parts.
 func TestContentVersionIsStable(t *testing.T) {
 	// The first eight bytes of the SHA-256 of "1:a2:bc".
 	if got := contentVersion([]byte("a"), []byte("bc")); got != "5310a58788781ab2" {
@@ -181,7 +187,8 @@ func TestContentVersionIsStable(t *testing.T) {
 	}
 }
 
-// What ROOTCA is made of, step by step. A step that is refused leaves nothing behind.
+// TestTrustBundleComposition verifies the contents of ROOTCA after each update
+// of its inputs. A rejected update must have no effect.
 func TestTrustBundleComposition(t *testing.T) {
 	a, b, extra := newTestCA(t, "a", nil), newTestCA(t, "b", nil), newTestCA(t, "extra", nil)
 	s := NewStore(StoreOptions{})
@@ -209,7 +216,8 @@ func TestTrustBundleComposition(t *testing.T) {
 	wantVerify(a, "https://one/x", `no root certificates for the trust domain of "https://one/x"`)
 	wantVerify(a, "spiffe://three/x", `no root certificates for the trust domain of "spiffe://three/x"`)
 
-	// The same roots for other domains are another bundle.
+	// Assigning the same roots to different domains produces a different
+	// bundle.
 	wantError(t, s.SetTrustDomains(map[string][]byte{"three": unended(a), "two": unended(b)}), "")
 	wantVerify(a, "spiffe://three/x", "")
 	wantVerify(a, "spiffe://one/x", "no root certificates for the trust domain")
@@ -219,7 +227,8 @@ func TestTrustBundleComposition(t *testing.T) {
 	wantVerify(b, "spiffe://one/x", "")
 }
 
-// Which blocks of a PEM file are roots, and what is said of those that cannot be read.
+// TestTrustBundlePEMParsing verifies which PEM blocks are treated as roots, and
+// how unparsable blocks are reported.
 func TestTrustBundlePEMParsing(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	block := func(kind string, der []byte) []byte { return pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}) }
@@ -235,7 +244,7 @@ func TestTrustBundlePEMParsing(t *testing.T) {
 	if lists, err := parseCRLs(slices.Concat(ca.pem, ca.issueCRL(t))); err != nil || len(lists) != 1 {
 		t.Errorf("a list after a certificate: %d, %v", len(lists), err)
 	}
-	// A chain is whole or refused.
+	// A certificate chain with an unparsable element is rejected as a whole.
 	chain, key := ca.issue(t, leafSpec{})
 	_, _, err = parseKeyPair(slices.Concat(chain, odd), key)
 	wantError(t, err, "certificate 1 of the chain")

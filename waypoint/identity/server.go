@@ -12,22 +12,31 @@ import (
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 )
 
-// protocol is what clients of HBONE have to offer by ALPN. Envoy serves clients without ALPN, and guesses their protocol.
+// hboneALPN is the protocol that HBONE clients must offer with ALPN. Envoy, in
+// contrast, also serves clients without ALPN and guesses their protocol.
 const hboneALPN = "h2"
 
-// ServerContext is a compiled DownstreamTlsContext, for the HBONE port.
+// A ServerContext is a compiled DownstreamTlsContext for the HBONE port.
 type ServerContext struct {
 	commonContext
 	requireSNI bool
 	config     *tls.Config
 }
 
-// ServerTLS compiles a DownstreamTlsContext. The error names the field that is refused.
+// ServerTLS compiles a DownstreamTlsContext. If ctx is rejected, the error
+// names the offending field.
 //
-// It is stricter than Envoy. A client needs a certificate with exactly one URI name, a `spiffe://` one, as the SPIFFE X.509-SVID specification (section 2)
-// demands: Envoy would join several into one principal that no policy names, and so pass a DENY for each of them. The context must have a trusted CA: Envoy
-// takes any certificate without one, and its names with it. Sessions are never resumed. The list of acceptable CAs is not sent, which only clients with several
-// certificates look at.
+// The result is stricter than Envoy:
+//   - A client's certificate must have exactly one URI SAN, with the spiffe://
+//     scheme, as section 2 of the SPIFFE X.509-SVID specification requires.
+//     Envoy would join several SANs into one principal that matches no policy,
+//     which bypasses a DENY policy for each of them.
+//   - The context must have a trusted CA. Without one, Envoy accepts any
+//     certificate and the names in it.
+//   - Sessions are never resumed.
+//
+// The server does not send a list of acceptable CAs. Only clients with several
+// certificates use that list.
 func (s *Store) ServerTLS(ctx *tlsv3.DownstreamTlsContext) (*ServerContext, error) {
 	base, err := s.compileCommon(ctx, ctx.GetCommonTlsContext(), true)
 	if err != nil {
@@ -48,7 +57,8 @@ func (s *Store) ServerTLS(ctx *tlsv3.DownstreamTlsContext) (*ServerContext, erro
 		return nil, fieldErrorf(commonFieldPath+".alpn_protocols", "must contain %q, but is %q", hboneALPN, c.alpn)
 	}
 	c.config = c.params.baseConfig(c.alpn)
-	// crypto/tls only collects the client's certificate; verify does what Envoy's validator would.
+	// crypto/tls only collects the client's certificate. The verify method
+	// performs the checks of Envoy's validator.
 	c.config.ClientAuth = tls.RequireAnyClientCert
 	c.config.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		return nil, c.checkClientHello(hello)
@@ -60,11 +70,13 @@ func (s *Store) ServerTLS(ctx *tlsv3.DownstreamTlsContext) (*ServerContext, erro
 	return c, nil
 }
 
-// Config returns the configuration to accept connections with. It stays valid over rotations: the
-// certificate and the trust bundle are looked up in each handshake. Do not change it.
+// Config returns the TLS configuration for accepting connections. It stays
+// valid across rotations, because each handshake looks up the current
+// certificate and trust bundle. The caller must not modify it.
 func (c *ServerContext) Config() *tls.Config { return c.config }
 
-// admit looks at the ClientHello, before any costly computation.
+// checkClientHello returns an error if the context is not ready or hello lacks
+// the required SNI or ALPN protocol. It runs before any expensive computation.
 func (c *ServerContext) checkClientHello(hello *tls.ClientHelloInfo) error {
 	if err := c.Ready(); err != nil {
 		return err
@@ -78,22 +90,22 @@ func (c *ServerContext) checkClientHello(hello *tls.ClientHelloInfo) error {
 	return nil
 }
 
-// Settings identifies the TLS settings and the trust bundle of a ServerContext.
-// Equal values accept the same clients.
+// VerifySettings identifies the TLS settings and the trust bundle of a
+// [ServerContext]. Contexts with equal values accept the same clients.
 type VerifySettings struct {
 	context  *ServerContext
 	verifier *verifier
 }
 
-// Settings returns the settings that c currently verifies clients with.
+// VerifySettings returns the settings that c currently uses to verify clients.
 func (c *ServerContext) VerifySettings() VerifySettings {
-	v, _ := c.validation.load() // Without a trust bundle, it is nil.
+	v, _ := c.validation.load() // v is nil without a trust bundle
 	return VerifySettings{c, v}
 }
 
 // VerifyEstablished returns an error if c would reject the handshake that
-// produced cs. Certificates are checked as of the time of that handshake, because
-// a connection may outlive its certificate.
+// produced cs. Certificates are checked as of the time of that handshake,
+// because a connection may outlive its certificate.
 func (c *ServerContext) VerifyEstablished(cs tls.ConnectionState, handshake time.Time) error {
 	switch {
 	case c.requireSNI && cs.ServerName == "":

@@ -10,7 +10,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// Who may connect to the HBONE port.
+// TestHBONEClientRequirements verifies which clients the HBONE port accepts,
+// based on their certificate, ALPN and SNI.
 func TestHBONEClientRequirements(t *testing.T) {
 	ca, other := newTestCA(t, "mesh", nil), newTestCA(t, "other", nil)
 	s := newWorkloadStore(t, ca, waypointID)
@@ -47,7 +48,7 @@ func TestHBONEClientRequirements(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			server := testutil.Must(s.ServerTLS(parseDownstreamContext(t,
 				`{`+hboneCommonContextJSON+`, "require_client_certificate": true`+c.also+`}`)))
-			c.client.InsecureSkipVerify = true //nolint:gosec // it is about the client
+			c.client.InsecureSkipVerify = true // only the client is being verified
 			_, _, err, seen := runHandshake(t, server.Config(), &c.client)
 			wantError(t, err, c.err)
 			if (seen != nil) != (c.err != "") {
@@ -57,7 +58,9 @@ func TestHBONEClientRequirements(t *testing.T) {
 	}
 }
 
-// A certificate ends when it does, and trust when the first of its roots does: that is what readiness and metrics go by.
+// TestSecretExpiry verifies that a certificate expires with its leaf, and a
+// trust bundle with its earliest root. Readiness and metrics rely on these
+// times.
 func TestSecretExpiry(t *testing.T) {
 	ca, other := newTestCA(t, "mesh", nil), newTestCA(t, "other", nil)
 	chain, _ := ca.issue(t, leafSpec{notAfter: time.Now().Add(time.Minute)})
@@ -81,7 +84,8 @@ func TestSecretExpiry(t *testing.T) {
 	}
 }
 
-// Where a certificate's bytes may be.
+// TestReadDataSource verifies reading from inline data, files and environment
+// variables.
 func TestReadDataSource(t *testing.T) {
 	root := t.TempDir()
 	writeFile(t, []byte("of a file"), root, "a.pem")

@@ -14,16 +14,19 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 )
 
-// Source obtains the workload certificate and the trust bundle and keeps them current in a Store.
+// A Source obtains the workload certificate and the trust bundle and keeps them
+// up to date in a [Store].
 type Source interface {
-	// Run fills the store and renews until ctx ends, whose error it returns. It does not give up: when a
-	// renewal fails the old certificate stays and the attempt is repeated.
+	// Run adds the credentials to store and renews them until ctx is canceled.
+	// It then returns the context's error. If a renewal fails, the old
+	// certificate stays in the store and Run retries.
 	Run(ctx context.Context, store *Store) error
-	// String says where the certificate comes from, for the start-up log.
+	// String describes the origin of the certificate, for the startup log.
 	String() string
 }
 
-// Paths at which Istio's agent looks, relative to the root directory.
+// These are the paths and special values that Istio's agent uses. The paths are
+// relative to the root directory.
 const (
 	credentialDir    = "var/run/secrets/workload-spiffe-credentials"
 	fileMountedDir   = "etc/certs"
@@ -35,32 +38,46 @@ const (
 	systemRootsValue = "SYSTEM"
 )
 
-// SourceConfig says how the workload gets its certificate.
+// SourceConfig specifies how the workload obtains its certificate.
 type SourceConfig struct {
-	// Root is the directory that relative paths start from; "" means ".".
+	// Root is the directory against which relative paths are resolved. The
+	// default is ".".
 	Root string
-	Log  *slog.Logger // nil discards
+	Log  *slog.Logger // if nil, logs are discarded
 
-	// FileMounted (FILE_MOUNTED_CERTS) says that certificates are mounted in ./etc/certs, and that there is no CA to ask for what is
-	// not there yet.
+	// FileMounted (FILE_MOUNTED_CERTS) specifies that the certificates are
+	// mounted in ./etc/certs. The CA is not called, even if the files do not
+	// exist yet.
 	FileMounted bool
-	// SDSSocket (WORKLOAD_IDENTITY_SOCKET_FILE) is the file name of an external SDS server's socket in
-	// ./var/run/secrets/workload-spiffe-uds; "" means "socket", and one of another name is waited for.
+	// SDSSocket (WORKLOAD_IDENTITY_SOCKET_FILE) is the file name of an external
+	// SDS server's socket in ./var/run/secrets/workload-spiffe-uds. The default
+	// is "socket". With any other name, the source waits for the server and
+	// never falls back to the CA.
 	SDSSocket string
-	// SDSTimeout (WORKLOAD_IDENTITY_SOCKET_TIMEOUT) is how long to wait for "socket" to be there before the CA is asked; 0 looks once.
+	// SDSTimeout (WORKLOAD_IDENTITY_SOCKET_TIMEOUT) is how long to wait for a
+	// server on the default socket before falling back to the CA. If it is
+	// zero, the socket is checked once.
 	SDSTimeout time.Duration
-	// Node is who asks the SDS server; nil is nobody in particular, which SPIRE takes.
+	// Node identifies this proxy to the SDS server. It may be nil, which SPIRE
+	// accepts.
 	Node *corev3.Node
-	// OutputDir (OUTPUT_CERTS) is where key.pem, cert-chain.pem and root-cert.pem are written after each
-	// issue; "" writes nothing.
+	// OutputDir (OUTPUT_CERTS) is the directory to which key.pem,
+	// cert-chain.pem and root-cert.pem are written each time a certificate is
+	// issued. If it is empty, no files are written.
 	OutputDir string
 
-	// CSR configures the request to the CA, used unless certificates are mounted.
+	// CSR configures the requests to the CA. It is used unless the certificates
+	// are mounted.
 	CSR CSRConfig
 }
 
-// NewSource picks the source as Istio's agent does: an SDS server on a socket, such as SPIRE's agent; mounted workload-spiffe-credentials when all three files
-// exist; what is mounted in ./etc/certs, whether or not FILE_MOUNTED_CERTS is set; and a CSR to the CA for the rest.
+// NewSource selects a certificate source in the same order as Istio's agent:
+//   - An SDS server on a Unix socket, such as the SPIRE agent.
+//   - The mounted workload-spiffe-credentials directory, if all three files
+//     exist.
+//   - The files mounted in ./etc/certs, whether or not FILE_MOUNTED_CERTS is
+//     set.
+//   - A CSR to the CA, for any credentials that are not mounted.
 func NewSource(c SourceConfig) (Source, error) {
 	c.Root, c.Log = cmp.Or(c.Root, "."), cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 	socket, useSDS, err := findSDSSocket(c)
@@ -75,7 +92,9 @@ func NewSource(c SourceConfig) (Source, error) {
 	}
 	mounted := filepath.Join(c.Root, fileMountedDir)
 	var mountedParts credentialParts
-	if !isSameDir(resolveOutputDir(c), mounted) { // what this process writes itself is not mounted: it would never be renewed
+	// Files that this process wrote itself must not be treated as mounted,
+	// because they would never be renewed.
+	if !isSameDir(resolveOutputDir(c), mounted) {
 		mountedParts = credentialParts{
 			keyPair: hasNonEmptyFiles(mounted, certChainFile, keyFile), roots: hasNonEmptyFiles(mounted, rootCertFile),
 		}
@@ -91,12 +110,14 @@ func NewSource(c SourceConfig) (Source, error) {
 	return &hybridSource{files: newFileSource(c, fileMountedDir, mountedParts), ca: ca}, nil
 }
 
-// parts is what a source answers for: the workload's certificate with its key, and the roots of the mesh.
+// credentialParts selects the credentials that a source provides: the workload
+// certificate with its key, the roots of the mesh, or both.
 type credentialParts struct{ keyPair, roots bool }
 
 var allCredentials = credentialParts{keyPair: true, roots: true}
 
-// partlyMounted takes from files what is mounted, and the rest from the CA.
+// A hybridSource is a [Source] that reads the mounted credentials from files
+// and obtains the rest from the CA.
 type hybridSource struct {
 	files *fileSource
 	ca    *csrSource
@@ -110,24 +131,27 @@ func (p *hybridSource) Run(ctx context.Context, store *Store) error {
 	return p.ca.Run(ctx, store)
 }
 
-// listens tells whether somebody answers at a Unix socket.
+// isListening reports whether a server accepts connections on the Unix socket
+// at the given path.
 func isListening(socket string) bool {
 	conn, err := net.DialTimeout("unix", socket, time.Second)
 	if err != nil {
 		return false
 	}
-	_ = conn.Close() // only the answer mattered
+	_ = conn.Close() // only the dial result matters
 	return true
 }
 
-// sameFolder tells whether two paths lead to one folder, which is there.
+// isSameDir reports whether the paths a and b refer to the same existing
+// directory.
 func isSameDir(a, b string) bool {
 	first, errA := os.Stat(a)
 	second, errB := os.Stat(b)
 	return errors.Join(errA, errB) == nil && os.SameFile(first, second)
 }
 
-// filesExist tells whether all of these files are there and hold something.
+// hasNonEmptyFiles reports whether all of the named files exist in dir and are
+// not empty.
 func hasNonEmptyFiles(dir string, names ...string) bool {
 	for _, n := range names {
 		if st, err := os.Stat(filepath.Join(dir, n)); err != nil || st.IsDir() || st.Size() == 0 {
@@ -137,15 +161,16 @@ func hasNonEmptyFiles(dir string, names ...string) bool {
 	return true
 }
 
-// Names of the three files, both where they are mounted and where OUTPUT_CERTS writes them.
+// These are the names of the three credential files, both in mounted
+// directories and in OUTPUT_CERTS.
 const (
 	certChainFile = "cert-chain.pem"
 	keyFile       = "key.pem"
 	rootCertFile  = "root-cert.pem"
 )
 
-// writeCertificates dumps the credentials for OUTPUT_CERTS, each file replaced atomically and readable by
-// the owner only.
+// writeCertificates writes the credentials to dir for OUTPUT_CERTS. Each file
+// is replaced atomically and is readable only by its owner.
 func writeCertificates(dir string, chain, key, root []byte) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
@@ -166,13 +191,16 @@ func writeCertificates(dir string, chain, key, root []byte) error {
 	return nil
 }
 
-// watchCRL keeps the revocation lists that istiod distributes in the store, when the file is there.
+// watchCRL loads the certificate revocation lists that istiod distributes into
+// store, if their file exists. It reloads them when the file changes.
 func watchCRL(root string, log *slog.Logger, store *Store) {
 	path := filepath.Join(root, istiodCRLFile)
 	load := func() {
 		pem, err := os.ReadFile(path)
 		if errors.Is(err, fs.ErrNotExist) {
-			return // the normal case; a file that vanishes does not un-revoke anybody
+			// This is the normal case. If the file was removed, the previous
+			// revocations stay in effect.
+			return
 		}
 		if err == nil {
 			err = store.SetCRL(pem)

@@ -7,24 +7,31 @@ import (
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 )
 
-// SecretStatus is one entry of config_dump's SecretsConfigDump and of the admin page /certs.
+// SecretStatus describes one secret for the SecretsConfigDump of config_dump
+// and for the /certs admin endpoint.
 type SecretStatus struct {
 	Name string
-	// Version is istiod's version for secrets from xDS, a digest of the public content for local ones,
-	// and "uninitialized" (which istioctl shows as such) while Warming.
+	// Version is istiod's version for a secret from xDS, or a digest of the
+	// public content for a local secret. While the secret is warming, Version
+	// is "uninitialized", which istioctl displays as is.
 	Version     string
 	LastUpdated time.Time
-	// Secret as Envoy would dump it: private keys are replaced by "[redacted]". Shared; do not change it.
+	// Secret is the resource as Envoy would dump it, with private keys replaced
+	// by "[redacted]". It is shared and must not be modified.
 	Secret *tlsv3.Secret
-	// Warming says that the secret is required and has not arrived; Why tells the reason.
+	// Warming is true if the secret is required but has not arrived. Err holds
+	// the reason that the secret is not ready.
 	Warming bool
 	Err     error
-	// Chain is the certificate chain, leaf first; Anchors are the trusted CAs. One of them is set.
+	// Chain is the certificate chain, leaf first, and Anchors holds the trusted
+	// CAs. Only one of the two is set.
 	Chain, Anchors []*x509.Certificate
 }
 
-// Expiry returns when a secret ends to be valid: the leaf's NotAfter, or the earliest NotAfter of a trust
-// bundle. It feeds `istio_agent_cert_expiry_seconds`; ok is false when the secret is not ready.
+// Expiry returns the time at which the secret expires. That is the leaf's
+// NotAfter for a certificate, or the earliest NotAfter for a trust bundle. ok
+// is false if the secret is not ready. The result feeds
+// istio_agent_cert_expiry_seconds.
 func (s SecretStatus) Expiry() (end time.Time, ok bool) {
 	switch {
 	case len(s.Chain) > 0:
@@ -35,7 +42,8 @@ func (s SecretStatus) Expiry() (end time.Time, ok bool) {
 	return end, false
 }
 
-// Status says what there is of a secret. Why is nil when it is ready.
+// Status returns the status of the named secret. Its Err field is nil if the
+// secret is ready.
 func (s *Store) Status(name string) SecretStatus {
 	s.mu.Lock()
 	e := s.entries[name]
@@ -46,10 +54,12 @@ func (s *Store) Status(name string) SecretStatus {
 	return e.status()
 }
 
-// Err returns nil when name is ready, else why it is not.
+// SecretError returns nil if the named secret is ready, and otherwise the
+// reason that it is not.
 func (s *Store) SecretError(name string) error { return s.Status(name).Err }
 
-// Secrets lists every secret that is held or required, sorted by name.
+// Secrets returns the status of every secret that is present or required,
+// sorted by name.
 func (s *Store) Secrets() (out []SecretStatus) {
 	for _, e := range s.sortedEntries() {
 		if status := e.status(); status.Err == nil || status.Warming {

@@ -18,46 +18,56 @@ import (
 
 // StoreOptions configures a [Store]. The zero value is usable.
 type StoreOptions struct {
-	// Root is the directory that relative paths start from; "" means ".". In the container it is "/",
-	// the working directory of Istio's image.
+	// Root is the directory against which relative paths are resolved. The
+	// default is ".". In the container, that is "/", the working directory of
+	// Istio's image.
 	Root string
-	// Log receives reloads and failures; nil discards them.
+	// Log receives messages about reloads and failures. If it is nil, they are
+	// discarded.
 	Log *slog.Logger
-	// Debounce is how long a change to files has to be quiet before they are read again; 0 means 100 ms,
-	// Istio's FILE_DEBOUNCE_DURATION. A certificate and its key are seldom replaced in one step.
+	// Debounce is how long watched files must stay unchanged before they are
+	// reloaded, because a certificate and its key are rarely replaced in one
+	// step. Zero means 100 ms, the default of Istio's FILE_DEBOUNCE_DURATION.
 	Debounce time.Duration
-	// Now replaces the clock in tests of expiry.
+	// Now returns the current time. The default is [time.Now]. Tests set it to
+	// simulate expiry.
 	Now func() time.Time
 }
 
-// Store keeps secrets by SDS name: `default` and `ROOTCA` (set by a [Source]), `file-cert:<cert>~<key>`,
-// `file-root:<ca>` and `file-root:system` (read here), and those that xDS pushes (`kubernetes://…`).
+// A Store holds secrets by SDS name. There are three kinds of name:
+//   - "default" and "ROOTCA" are set by a [Source].
+//   - "file-cert:<cert>~<key>", "file-root:<ca>" and "file-root:system" are
+//     read from files by the Store.
+//   - Other names, such as "kubernetes://...", are pushed over xDS.
 //
-// Reading a secret during a handshake takes no lock. A name that nobody has answered, `invalid://…`
-// among them, stays not ready for ever, and handshakes that need it fail.
+// Reading a secret during a handshake takes no lock. A secret that is never
+// provided, such as one with an invalid:// name, never becomes ready, and
+// handshakes that need it fail.
 type Store struct {
 	rootDir string
 	log     *slog.Logger
 	now     func() time.Time
 	watcher *fileWatcher
 
-	mu          sync.Mutex // serialises writers; readers use entry.current
+	// mu serializes writers. Readers use secretEntry.current without a lock.
+	mu          sync.Mutex
 	entries     map[string]*secretEntry
 	subscribers map[*func(name string)]bool // a set
 	trustInputs trustBundleInputs
 }
 
-// entry is one name for as long as the Store lives; TLS contexts hold it.
+// A secretEntry holds the current version of one named secret. It lives as long
+// as its [Store], so TLS contexts can keep a pointer to it.
 type secretEntry struct {
 	name        string
 	current     atomic.Pointer[secret]
-	required    atomic.Bool           // some context needs it
-	notReadyErr atomic.Pointer[error] // why it is not ready
+	required    atomic.Bool           // set when a TLS context needs the secret
+	notReadyErr atomic.Pointer[error] // reason that the secret is not ready
 }
 
 var errNotReceived = errors.New("not received yet")
 
-// NewStore returns an empty Store. Close it to stop watching files.
+// NewStore returns an empty Store. Call [Store.Close] to stop watching files.
 func NewStore(o StoreOptions) *Store {
 	if o.Now == nil {
 		o.Now = time.Now
@@ -71,11 +81,12 @@ func NewStore(o StoreOptions) *Store {
 	}
 }
 
-// Close stops watching files. Secrets stay readable.
+// Close stops watching files. The stored secrets remain readable.
 func (s *Store) Close() { s.watcher.close() }
 
-// lookup returns the entry of a name and makes it if need be. File names are loaded and watched the
-// first time that somebody requires them.
+// getOrCreateEntry returns the entry for name, creating it if necessary. If
+// required is true, it marks the secret as required. A file-based secret is
+// loaded and watched from the first time that it is required.
 func (s *Store) getOrCreateEntry(name string, required bool) *secretEntry {
 	s.mu.Lock()
 	e := s.entryLocked(name)
@@ -96,7 +107,9 @@ func (s *Store) entryLocked(name string) *secretEntry {
 	return e
 }
 
-// Require declares that name is needed: files are loaded and watched, and [Store.Secrets] lists the name before it has arrived. Compiling a TLS context requires its names.
+// Require marks the named secret as required. The store then loads and watches
+// a file-based secret, and [Store.Secrets] lists the secret even before it
+// arrives. Compiling a TLS context marks all of its secrets as required.
 func (s *Store) Require(name string) { s.getOrCreateEntry(name, true) }
 
 func (e *secretEntry) load() (*secret, error) {
@@ -114,8 +127,10 @@ func (e *secretEntry) load() (*secret, error) {
 	return nil, fmt.Errorf("secret %q is not ready: %w", e.name, cause)
 }
 
-// Subscribe calls fn with a name after each change of that secret, its removal included, until cancel is
-// called. fn runs on the goroutine that made the change, without locks held; it must not block.
+// Subscribe registers fn to be called with the name of a secret after each
+// change to that secret, including its removal. The subscription lasts until
+// cancel is called. fn runs on the goroutine that made the change, with no
+// locks held, and must not block.
 func (s *Store) Subscribe(fn func(name string)) (cancel func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -136,15 +151,19 @@ func (s *Store) notify(name string) {
 	}
 }
 
-// isLocal says whether a name is answered by this process rather than by xDS, as Istio's agent answers
-// it from its own SDS socket.
+// isLocalSecret reports whether this process provides the named secret itself
+// instead of receiving it over xDS. Istio's agent serves the same names from
+// its SDS socket.
 func isLocalSecret(name string) bool {
 	return name == WorkloadCertificate || name == TrustBundle || isFileSecret(name)
 }
 
-// SetXDS stores a secret pushed by xDS. On error the former version stays in force and the caller NACKs;
-// the error names the secret and the field. Names that this process answers itself are refused: a pushed
-// `ROOTCA` must not replace the mesh's roots.
+// SetXDSSecret stores a secret that was pushed over xDS. On error, the previous
+// version stays active and the caller should NACK the update. The error names
+// the secret and the invalid field.
+//
+// Names of local secrets are rejected, so that a pushed "ROOTCA" cannot replace
+// the roots of the mesh.
 func (s *Store) SetXDSSecret(name, version string, sec *tlsv3.Secret) error {
 	if isLocalSecret(name) {
 		return fmt.Errorf("secret %q: this name is reserved for a local secret and cannot be set over xDS", name)
@@ -152,7 +171,8 @@ func (s *Store) SetXDSSecret(name, version string, sec *tlsv3.Secret) error {
 	return s.setSecret(name, version, sec)
 }
 
-// set makes in the current version of a secret and tells subscribers, unless it was re-sent unchanged.
+// setSecret parses in and makes it the current version of the named secret. It
+// notifies subscribers unless the secret is unchanged.
 func (s *Store) setSecret(name, version string, in *tlsv3.Secret) error {
 	sec, err := newSecret(s.rootDir, name, version, s.now(), in)
 	if err == nil && s.getOrCreateEntry(name, false).set(sec) {
@@ -161,8 +181,11 @@ func (s *Store) setSecret(name, version string, in *tlsv3.Secret) error {
 	return err
 }
 
-// RemoveXDS notes that xDS has removed a secret. The last version stays in force until [Store.Retain] says that nobody names it any more,
-// as in Envoy: istiod removes secrets that it may not read, and so it seems to it when a review of its rights has failed for a moment.
+// MarkXDSSecretRemoved records that xDS has removed the named secret. As in
+// Envoy, the last version stays active until [Store.Retain] shows that the
+// configuration no longer refers to it. istiod removes the secrets that it is
+// not authorized to read, which also happens when an access review fails
+// temporarily.
 func (s *Store) MarkXDSSecretRemoved(name string) {
 	if isLocalSecret(name) {
 		return
@@ -176,8 +199,9 @@ func (s *Store) MarkXDSSecretRemoved(name string) {
 	}
 }
 
-// Retain forgets the secrets of xDS that are not among names, which are those that the configuration has. One that is named again has to come
-// again.
+// Retain discards all xDS secrets except those in names, which must list the
+// secrets that the configuration refers to. A discarded secret must be pushed
+// again before it can be used.
 func (s *Store) Retain(names []string) {
 	for _, e := range s.sortedEntries() {
 		if !isLocalSecret(e.name) && !slices.Contains(names, e.name) && e.current.Swap(nil) != nil {
@@ -186,7 +210,8 @@ func (s *Store) Retain(names []string) {
 	}
 }
 
-// changed tells of a new version, without locks held.
+// announceVersion logs the skipped roots of the new version sec and notifies
+// subscribers. The caller must not hold s.mu.
 func (s *Store) announceVersion(sec *secret) {
 	for _, c := range sec.skippedRoots {
 		s.log.Warn("skipping an invalid root certificate; peers that depend on it will be rejected", "secret",
@@ -206,14 +231,15 @@ func (e *secretEntry) set(sec *secret) (changed bool) {
 	return true
 }
 
-// SetWorkload replaces the workload certificate (`default`): a PEM chain, leaf first, and its key. On
-// error the old one stays.
+// SetWorkloadCertificate replaces the workload certificate ("default") with a
+// PEM chain, leaf first, and its private key. On error, the previous
+// certificate is kept.
 func (s *Store) SetWorkloadCertificate(chainPEM, keyPEM []byte) error {
 	return s.setSecret(WorkloadCertificate, contentVersion(chainPEM),
 		newCertificateSecret(WorkloadCertificate, chainPEM, keyPEM))
 }
 
-// all returns the entries sorted by name.
+// sortedEntries returns all entries of the store, sorted by name.
 func (s *Store) sortedEntries() []*secretEntry {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -32,7 +32,7 @@ func TestXDSSecrets(t *testing.T) {
 	}
 	chain, key := ca.issue(t, leafSpec{dns: []string{"a"}})
 	sec := newCertificateSecret("kubernetes://ns/cred", chain, key)
-	for range 2 { // istiod re-sends what has not changed
+	for range 2 { // istiod resends unchanged secrets
 		wantError(t, s.SetXDSSecret("kubernetes://ns/cred", "v1", sec), "")
 		if changes.Load() != 1 {
 			t.Errorf("%d notifications for one change", changes.Load())
@@ -66,7 +66,8 @@ func TestXDSSecrets(t *testing.T) {
 	}
 	wantError(t, s.SecretError("invalid://backend"), "could not resolve the secret reference")
 
-	// What istiod takes back stays in use while the configuration names it.
+	// A secret that istiod removes stays in use while the configuration refers
+	// to it.
 	s.MarkXDSSecretRemoved("kubernetes://ns/cred")
 	s.Retain([]string{"kubernetes://ns/cred"})
 	wantError(t, s.SecretError("kubernetes://ns/cred"), "")
@@ -135,7 +136,8 @@ func TestFileSecretsReload(t *testing.T) {
 	testutil.WaitFor(t, "files appear", func() bool { return s.Ready(name) })
 	first := s.Secrets()[0].Version
 
-	// A new certificate with the old key is a state in between and must not be served.
+	// A new certificate with the old key is an intermediate state and must not
+	// be served.
 	chain2, key2 := ca.issue(t, leafSpec{dns: []string{"b"}})
 	writeFile(t, chain2, dir, "tls/cert.pem")
 	time.Sleep(100 * time.Millisecond)
@@ -168,7 +170,9 @@ func TestSystemRoots(t *testing.T) {
 	}
 }
 
-// Mounted certificates, replaced the way the kubelet does: by swapping a symbolic link.
+// TestFileSourceFollowsSymlinkSwap verifies that mounted certificates are
+// reloaded when they are replaced by swapping a symbolic link, as the kubelet
+// does.
 func TestFileSourceFollowsSymlinkSwap(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	dir := t.TempDir()
@@ -201,13 +205,14 @@ func TestFileSourceFollowsSymlinkSwap(t *testing.T) {
 	testutil.WaitFor(t, "replaced certificate", func() bool { return workloadSerial(store) != first })
 }
 
-// A store that is closed watches nothing any more, and its secrets stay.
+// TestClosedStoreKeepsSecrets verifies that a closed store stops watching files
+// but keeps its secrets.
 func TestClosedStoreKeepsSecrets(t *testing.T) {
 	s := newWorkloadStore(t, newTestCA(t, "mesh", nil), waypointID)
 	writeFile(t, []byte("none"), s.rootDir, "ca.pem")
 	s.Require("file-root:ca.pem")
 	s.Close()
-	s.Close() // again is no mistake
+	s.Close() // closing twice is allowed
 	<-s.watcher.done
 	if !s.Ready(WorkloadCertificate) {
 		t.Error("the secrets are gone")

@@ -29,10 +29,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil/testpki"
 )
 
-// Ready tells whether a secret can be used in a handshake.
+// Ready reports whether the named secret can be used in a handshake.
 func (s *Store) Ready(name string) bool { return s.SecretError(name) == nil }
 
-// testCA is a certificate authority with a key of its own.
+// A testCA is a certificate authority for tests, with its private key.
 type testCA struct {
 	cert *x509.Certificate
 	key  *ecdsa.PrivateKey
@@ -58,15 +58,17 @@ func encodeCertPEM(der []byte) []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
 }
 
-// leaf describes a certificate to issue.
+// A leafSpec describes a leaf certificate for a testCA to issue.
 type leafSpec struct {
 	uris, dns []string
 	ips       []net.IP
-	rawSAN    []byte // the whole subjectAltName, in place of these
+	rawSAN    []byte // raw subjectAltName; replaces the names above
 	notBefore time.Time
 	notAfter  time.Time
-	usages    []x509.ExtKeyUsage // default: server and client, as istiod's
-	key       any                // public key; default: a new one
+	// The default is server and client authentication, as in istiod's
+	// certificates.
+	usages []x509.ExtKeyUsage
+	key    any // public key; generated if nil
 }
 
 func (ca *testCA) issue(t testing.TB, l leafSpec) (chain, key []byte) {
@@ -101,7 +103,8 @@ func (ca *testCA) issueCRL(t testing.TB, revoked ...*big.Int) []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: "X509 CRL", Bytes: der})
 }
 
-// lines is a log that can be read while it is written.
+// A logBuffer collects log output. It is safe to read while it is being
+// written.
 type logBuffer struct {
 	mu sync.Mutex
 	b  strings.Builder
@@ -121,7 +124,9 @@ func (l *logBuffer) String() string {
 
 func (l *logBuffer) logger() *slog.Logger { return slog.New(slog.NewTextHandler(l, nil)) }
 
-// want checks what was logged since the last call: one line for each text, which has all the parts between its "…".
+// wantLines checks the lines logged since the previous call. There must be one
+// line for each element of texts. An element is split at "…", and the line must
+// contain all of the parts.
 func (l *logBuffer) wantLines(t testing.TB, texts ...string) {
 	t.Helper()
 	l.mu.Lock()
@@ -139,7 +144,8 @@ func (l *logBuffer) wantLines(t testing.TB, texts ...string) {
 	}
 }
 
-// pollingStore is a store for simulated time: it has no inotify, and reads its files again every resyncInterval.
+// newPollingStore returns a store for use in simulated time. It does not use
+// inotify, and reloads its files every resyncInterval.
 func newPollingStore(t testing.TB, root string, log *logBuffer) *Store {
 	s := NewStore(StoreOptions{Root: root, Log: log.logger()})
 	s.watcher.started = true
@@ -148,13 +154,15 @@ func newPollingStore(t testing.TB, root string, log *logBuffer) *Store {
 	return s
 }
 
-// pass lets simulated time go by, and all that is due happen.
+// advanceTime advances simulated time by d and waits until all work that is due
+// has finished.
 func advanceTime(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
 }
 
-// statusOf is what a store lists for a name; it is empty if the name is not listed.
+// listedStatus returns the entry for name in s.Secrets, or the zero value if
+// the name is not listed.
 func listedStatus(s *Store, name string) SecretStatus {
 	for _, st := range s.Secrets() {
 		if st.Name == name {
@@ -164,7 +172,8 @@ func listedStatus(s *Store, name string) SecretStatus {
 	return SecretStatus{}
 }
 
-// wantRoots checks the names of the CAs that a secret trusts.
+// wantRoots checks that the named secret trusts exactly the CAs with the common
+// names in want.
 func wantRoots(t testing.TB, s *Store, name string, want ...string) {
 	t.Helper()
 	var got []string
@@ -176,7 +185,8 @@ func wantRoots(t testing.TB, s *Store, name string, want ...string) {
 	}
 }
 
-// certificate issues one, and returns it as a peer's chain.
+// issueChain issues a certificate for l and returns it parsed, as a peer's
+// chain.
 func (ca *testCA) issueChain(t testing.TB, l leafSpec) []*x509.Certificate {
 	t.Helper()
 	chain, _ := ca.issue(t, l)
@@ -190,7 +200,8 @@ func removeFile(t testing.TB, path ...string) {
 	}
 }
 
-// parseCertificates reads certificates, all of them.
+// parseCertificates parses all certificates in the PEM data. It returns an
+// error if any of them is invalid.
 func parseCertificates(data []byte) ([]*x509.Certificate, error) {
 	certs, skipped, err := parseRoots(data)
 	if err == nil && len(skipped) > 0 {
@@ -210,7 +221,8 @@ func writeFile(t testing.TB, data []byte, path ...string) {
 	}
 }
 
-// hboneServer and hboneClient are the contexts that a real istiod sends for HBONE.
+// hboneCommonContextJSON is the common_tls_context that a real istiod sends for
+// HBONE servers and clients.
 const hboneCommonContextJSON = `"common_tls_context": {
   "tls_params": {"tls_minimum_protocol_version": "TLSv1_3", "tls_maximum_protocol_version": "TLSv1_3"},
   "tls_certificate_sds_secret_configs": [{"name": "default", "sds_config": {"api_config_source": {"api_type": "GRPC",
@@ -239,7 +251,8 @@ func parseUpstreamContext(t testing.TB, text string) *tlsv3.UpstreamTlsContext {
 	return m
 }
 
-// newWorkload returns a store that holds a certificate for id and trusts ca.
+// newWorkloadStore returns a store that holds a certificate for id and trusts
+// ca.
 func newWorkloadStore(t testing.TB, ca *testCA, id string) *Store {
 	t.Helper()
 	s := NewStore(StoreOptions{Root: t.TempDir()})
@@ -254,8 +267,10 @@ func newWorkloadStore(t testing.TB, ca *testCA, id string) *Store {
 	return s
 }
 
-// handshake runs one over loopback TCP and returns both sides' errors. The client's error counts the
-// first read too: in TLS 1.3 a client learns only then that its certificate was refused.
+// runHandshake performs a TLS handshake over loopback TCP and returns the
+// connections and errors of both sides. The client's error includes its first
+// read, because only then does a TLS 1.3 client learn that its certificate was
+// rejected.
 func runHandshake(t testing.TB, server, client *tls.Config) (srv, cli *tls.Conn, srvErr, cliErr error) {
 	t.Helper()
 	ln := testutil.Must(net.Listen("tcp", "127.0.0.1:0"))

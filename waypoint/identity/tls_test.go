@@ -193,7 +193,7 @@ func TestRotationKeepsOpenConnections(t *testing.T) {
 		t.Errorf("the connection from before the rotation broke: %v", err)
 	}
 
-	// The old root goes: its certificates are no longer believed.
+	// After the old root is removed, its certificates are no longer trusted.
 	wantError(t, s.SetAnchors(ca2.pem), "")
 	_, _, srvErr, _ = runHandshake(t, server.Config(), client)
 	wantError(t, srvErr, "unknown authority")
@@ -221,7 +221,9 @@ func TestNotReadyFailsClosed(t *testing.T) {
 	wantError(t, srvErr, "")
 }
 
-// A client that holds no certificate yet must not get through to a server that does not ask for one.
+// TestClientWithoutCertificateFails verifies that a client whose certificate
+// has not arrived fails the handshake, even if the server does not request a
+// client certificate.
 func TestClientWithoutCertificateFails(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	s := NewStore(StoreOptions{})
@@ -387,7 +389,8 @@ func TestInvalidServerContextsAreRejected(t *testing.T) {
 	wantError(t, err, "require_client_certificate: must be true")
 }
 
-// As with Envoy, a context that trusts nothing believes any server.
+// TestNoValidationAcceptsAnyServer verifies that, as in Envoy, a client context
+// without a validation context accepts any server.
 func TestNoValidationAcceptsAnyServer(t *testing.T) {
 	s := NewStore(StoreOptions{})
 	c := testutil.Must(s.ClientTLS(parseUpstreamContext(t,
@@ -402,7 +405,7 @@ func TestNoValidationAcceptsAnyServer(t *testing.T) {
 func TestUnknownFieldsAreRejected(t *testing.T) {
 	s := newWorkloadStore(t, newTestCA(t, "mesh", nil), waypointID)
 	m := parseDownstreamContext(t, `{`+hboneCommonContextJSON+`, "require_client_certificate": true}`)
-	// Field 1000 of a later API version.
+	// Simulate field 1000 of a later API version.
 	m.CommonTlsContext.ProtoReflect().SetUnknown([]byte{0xc0, 0x3e, 0x01})
 	_, err := s.ServerTLS(m)
 	wantError(t, err, "common_tls_context.(unknown fields)")
@@ -418,7 +421,8 @@ func TestCompliancePolicy(t *testing.T) {
 	srv, _, err, _ := runHandshake(t, c.Config(), &tls.Config{NextProtos: []string{"h2"}, InsecureSkipVerify: true,
 		Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))}})
 	wantError(t, err, "")
-	if id := srv.ConnectionState().CurveID; id != tls.CurveP256 && id != tls.CurveP384 { // which of them is up to the release of Go
+	// The choice between these curves depends on the Go release.
+	if id := srv.ConnectionState().CurveID; id != tls.CurveP256 && id != tls.CurveP384 {
 		t.Errorf("curve %v", id)
 	}
 	if err := c.params.checkNegotiated(&tls.ConnectionState{

@@ -11,19 +11,27 @@ import (
 	"strings"
 )
 
-// trust is what the bundle ROOTCA is made of.
+// trustBundleInputs holds the inputs from which the trust bundle ROOTCA is
+// built.
 type trustBundleInputs struct {
-	anchors            string   // the issuer's roots, or those of all trust domains (PEM)
-	extraAnchors       []string // roots that the mesh configuration adds
-	crl                []byte
-	domainRoots        trustDomainRoots // nil: anchors vouch for everybody
-	domainVersionParts [][]byte         // the name and the roots of each domain: it tells apart bundles that have the same roots for other trust domains
+	// anchors holds the issuer's roots, or the roots of all trust domains, in
+	// PEM form.
+	anchors      string
+	extraAnchors []string // roots added by the mesh configuration
+	crl          []byte
+	domainRoots  trustDomainRoots // nil if all anchors apply to all domains
+	// domainVersionParts holds the name and the roots of each trust domain. It
+	// is hashed into the bundle's version, to distinguish bundles that assign
+	// the same roots to different domains.
+	domainVersionParts [][]byte
 }
 
-// domains are the roots that vouch for the identities of a trust domain, and for no other's.
+// trustDomainRoots maps each trust domain to the roots that may sign its
+// identities. A domain's roots are not valid for any other domain.
 type trustDomainRoots map[string]*x509.CertPool
 
-// of are the roots for a certificate; nil if nobody vouches for its trust domain.
+// rootsFor returns the roots for the trust domain of c's SPIFFE identity. It
+// returns nil if c has no such identity or the domain is unknown.
 func (d trustDomainRoots) rootsFor(c *x509.Certificate) *x509.CertPool {
 	id, err := url.Parse(certIdentity(c))
 	if err != nil || id.Scheme != "spiffe" {
@@ -32,10 +40,13 @@ func (d trustDomainRoots) rootsFor(c *x509.Certificate) *x509.CertPool {
 	return d[id.Host]
 }
 
-// SetAnchors replaces the roots that the certificate's issuer named (PEM). The trust bundle `ROOTCA` is
-// these and the extra anchors. On error the old bundle stays.
+// SetAnchors replaces the PEM roots that the certificate's issuer provided. The
+// trust bundle "ROOTCA" consists of these roots and the extra anchors. On
+// error, the previous bundle is kept.
 func (s *Store) SetAnchors(pem []byte) error {
-	if len(pem) == 0 { // changeTrust would take it for roots that are still to come
+	// updateTrustBundle would treat empty data as roots that have not arrived
+	// yet.
+	if len(pem) == 0 {
 		return errNoCertificates
 	}
 	return s.updateTrustBundle(func(t *trustBundleInputs) {
@@ -43,8 +54,10 @@ func (s *Store) SetAnchors(pem []byte) error {
 	})
 }
 
-// SetDomains is SetAnchors for a mesh of several trust domains, of which each has roots of its own (PEM): those of one vouch for no identity of another. The extra
-// anchors are left out, since they are for no domain.
+// SetTrustDomains is like [Store.SetAnchors] for a mesh with several trust
+// domains. roots maps each domain to its PEM roots, which are valid only for
+// the identities of that domain. The extra anchors are not used, because they
+// belong to no domain.
 func (s *Store) SetTrustDomains(roots map[string][]byte) error {
 	if len(roots) == 0 {
 		return errors.New("no trust domain is configured")
@@ -69,8 +82,10 @@ func (s *Store) SetTrustDomains(roots map[string][]byte) error {
 	})
 }
 
-// SetExtraAnchors replaces the roots that the mesh configuration adds (ProxyConfig.caCertificatesPem).
-// They are checked at once: found bad only when the issuer's roots arrive, they would keep these out too.
+// SetExtraAnchors replaces the roots that the mesh configuration adds
+// (ProxyConfig.caCertificatesPem). It validates them immediately. If an invalid
+// root were detected only when the issuer's roots arrive, it would cause those
+// to be rejected too.
 func (s *Store) SetExtraAnchors(pems []string) error {
 	for i, p := range pems {
 		if _, _, err := parseRoots([]byte(p)); err != nil {
@@ -80,7 +95,8 @@ func (s *Store) SetExtraAnchors(pems []string) error {
 	return s.updateTrustBundle(func(t *trustBundleInputs) { t.extraAnchors = slices.Clone(pems) })
 }
 
-// SetCRL replaces the revocation lists (PEM) that apply to `ROOTCA`; nil removes them.
+// SetCRL replaces the PEM certificate revocation lists that apply to "ROOTCA".
+// Passing nil removes them.
 func (s *Store) SetCRL(pem []byte) error {
 	if len(pem) > 0 {
 		if _, err := parseCRLs(pem); err != nil {
@@ -90,8 +106,10 @@ func (s *Store) SetCRL(pem []byte) error {
 	return s.updateTrustBundle(func(t *trustBundleInputs) { t.crl = slices.Clone(pem) })
 }
 
-// changeTrust applies a change to the inputs of ROOTCA, unless the result does not parse.
-// The bundle comes into being with the issuer's roots: extra anchors alone are no mesh trust.
+// updateTrustBundle applies change to the inputs of ROOTCA and rebuilds the
+// bundle. If the result does not parse, it discards the change and returns an
+// error. The bundle is created only after the issuer's roots have arrived,
+// because extra anchors do not establish trust in the mesh by themselves.
 func (s *Store) updateTrustBundle(change func(*trustBundleInputs)) error {
 	s.mu.Lock()
 	t := s.trustInputs
@@ -110,7 +128,9 @@ func (s *Store) updateTrustBundle(change func(*trustBundleInputs)) error {
 	changed := false
 	if err == nil {
 		s.trustInputs, sec.domainRoots = t, t.domainRoots
-		changed = s.entryLocked(TrustBundle).set(sec) // under the lock: of two changes the later one stays
+		// Set the secret while holding the lock, so that the later of two
+		// concurrent changes wins.
+		changed = s.entryLocked(TrustBundle).set(sec)
 	}
 	s.mu.Unlock()
 	if changed {
@@ -119,7 +139,7 @@ func (s *Store) updateTrustBundle(change func(*trustBundleInputs)) error {
 	return err
 }
 
-// joinPEM ends each part with one line break.
+// joinPEM concatenates parts, ending each with exactly one newline.
 func joinPEM(parts []string) (pem []byte) {
 	for _, p := range parts {
 		pem = append(append(pem, strings.TrimRight(p, "\n")...), '\n')

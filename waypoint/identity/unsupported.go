@@ -12,20 +12,25 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 )
 
-// fieldErrorf says that a TLS context or secret is refused because of one field. path leads there from the compiled message.
+// fieldErrorf returns an error that rejects a TLS context or secret because of
+// one field. path is the field's location within the message being compiled.
 func fieldErrorf(path, format string, args ...any) error {
 	return fmt.Errorf("%s: %s", path, fmt.Sprintf(format, args...))
 }
 
-// refusedFields joins an error for each field of a TLS message that is set and must not be ignored.
+// checkSupportedFields returns an error if the TLS message m sets unsupported
+// fields that cannot safely be ignored. It joins one error per field, in sorted
+// order.
 func checkSupportedFields(m proto.Message) error {
 	errs := unsupportedFieldErrors(m.ProtoReflect(), "")
 	slices.SortFunc(errs, func(a, b error) int { return strings.Compare(a.Error(), b.Error()) })
 	return errors.Join(errs...)
 }
 
-// ofTLS begins the names of the messages that are looked into. A field of theirs without a line in fields.txt is refused: in a TLS context a restriction that
-// nobody knows must not be dropped.
+// tlsMessagePrefix is the name prefix of the protobuf messages that
+// checkSupportedFields descends into. A field of such a message is rejected if
+// fields.txt does not list it, because an unknown field in a TLS context may be
+// a restriction that must not be ignored.
 const tlsMessagePrefix = "envoy.extensions.transport_sockets.tls."
 
 func unsupportedFieldErrors(m protoreflect.Message, prefix string) (errs []error) {

@@ -16,10 +16,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// quote writes a text as JSON.
+// quoteJSON returns b as a JSON string literal.
 func quoteJSON(b []byte) string { return string(testutil.Must(json.Marshal(string(b)))) }
 
-// What the TLS of a cluster may not say. The refusal names the field, and nothing of the context is used.
+// TestInvalidClientContextsAreRejected verifies that an invalid upstream TLS
+// context is rejected as a whole, with an error that names the field.
 func TestInvalidClientContextsAreRejected(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	chain, key := ca.issue(t, leafSpec{})
@@ -92,7 +93,8 @@ func TestInvalidClientContextsAreRejected(t *testing.T) {
 	wantError(t, err, "auto_sni_san_validation: requires a validation context")
 }
 
-// A secret that comes, and is not what a context needs of it: no connection is made with it.
+// TestWrongSecretTypeFailsHandshake verifies that handshakes fail if a secret
+// exists but does not have the content that the context needs.
 func TestWrongSecretTypeFailsHandshake(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	s := newWorkloadStore(t, ca, waypointID)
@@ -119,7 +121,9 @@ func TestWrongSecretTypeFailsHandshake(t *testing.T) {
 	}
 }
 
-// Of several certificates each side shows the first that suits the other, and else the first.
+// TestSelectionAmongMultipleCertificates verifies that servers and clients
+// present the first certificate that the peer supports, and otherwise fall back
+// to the first certificate.
 func TestSelectionAmongMultipleCertificates(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	s := newWorkloadStore(t, ca, waypointID)
@@ -146,7 +150,8 @@ func TestSelectionAmongMultipleCertificates(t *testing.T) {
 		}
 	}
 	client := testutil.Must(s.ClientTLS(parseUpstreamContext(t, common+`}}`)))
-	for _, schemes := range [][]tls.SignatureScheme{{tls.ECDSAWithP256AndSHA256}, {tls.PSSWithSHA256}} { // the second suits neither
+	// The second scheme matches neither certificate.
+	for _, schemes := range [][]tls.SignatureScheme{{tls.ECDSAWithP256AndSHA256}, {tls.PSSWithSHA256}} {
 		c, err := client.Config(ConnectionOptions{}).GetClientCertificate(&tls.CertificateRequestInfo{
 			Version: tls.VersionTLS13, SignatureSchemes: schemes,
 		})
@@ -156,7 +161,8 @@ func TestSelectionAmongMultipleCertificates(t *testing.T) {
 	}
 }
 
-// What a connection says of itself in place of what its cluster does.
+// TestConnectionOptionsOverrideContext verifies that per-connection options
+// take precedence over the cluster's TLS context.
 func TestConnectionOptionsOverrideContext(t *testing.T) {
 	s := NewStore(StoreOptions{})
 	c := testutil.Must(s.ClientTLS(parseUpstreamContext(t,
@@ -180,7 +186,9 @@ func TestConnectionOptionsOverrideContext(t *testing.T) {
 	wantError(t, err, "auto_san_validation requires a validation context")
 }
 
-// What an SDS server such as SPIRE's agent may send, and that the former secret stays where it cannot be used.
+// TestInvalidSDSSecretsAreRejected verifies that unusable secrets from an SDS
+// server, such as the SPIRE agent, are rejected and that the previous secret
+// stays active.
 func TestInvalidSDSSecretsAreRejected(t *testing.T) {
 	ca, next := newTestCA(t, "mesh", nil), newTestCA(t, "next", nil)
 	s := newWorkloadStore(t, ca, waypointID)
@@ -237,7 +245,8 @@ func TestInvalidSDSSecretsAreRejected(t *testing.T) {
 	}, "default", taken), "mismatched message type")
 }
 
-// What the environment may not say of the request for a certificate.
+// TestInvalidCSRConfigIsRejected verifies that invalid environment settings for
+// the certificate request are rejected.
 func TestInvalidCSRConfigIsRejected(t *testing.T) {
 	good := CSRConfig{
 		Address: "istiod:15012", TrustDomain: "cluster.local", Namespace: "default", ServiceAccount: "waypoint",
@@ -259,7 +268,8 @@ func TestInvalidCSRConfigIsRejected(t *testing.T) {
 	}
 }
 
-// How the CA is reached: over TLS with the root that is mounted or named, and in clear on istiod's port 15010 alone.
+// TestCATransportCredentials verifies that the CA is reached over TLS with the
+// mounted or configured root, and in plaintext only on istiod's port 15010.
 func TestCATransportCredentials(t *testing.T) {
 	ca := newTestCA(t, "istiod", nil)
 	for _, c := range []struct {
@@ -312,14 +322,15 @@ func TestCATransportCredentials(t *testing.T) {
 				return
 			}
 			if info := got.Info(); info.SecurityProtocol != c.protocol ||
-				info.ServerName != c.server { //nolint:staticcheck // nothing else tells
+				info.ServerName != c.server { //nolint:staticcheck // Only Info exposes these settings.
 				t.Errorf("%+v", info)
 			}
 		})
 	}
 }
 
-// Where nothing is known of a secret, it has no end: that must not look like one that has passed.
+// TestMissingSecretHasNoExpiry verifies that a missing secret reports no expiry
+// time, so that it cannot be mistaken for an expired one.
 func TestMissingSecretHasNoExpiry(t *testing.T) {
 	s := newWorkloadStore(t, newTestCA(t, "mesh", nil), waypointID)
 	s.Require("kubernetes://a")
@@ -332,7 +343,8 @@ func TestMissingSecretHasNoExpiry(t *testing.T) {
 	}
 }
 
-// Lines about a client have its addresses too, and few of very many names.
+// TestFormatSANs verifies that error messages include a certificate's IP
+// addresses and truncate long lists of names.
 func TestFormatSANs(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	for _, c := range []struct {

@@ -15,16 +15,20 @@ import (
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 )
 
-// NamesStage is the VerifyError.Stage of a certificate that is good, and for another name.
+// StageSANMatch is the [VerifyError.Stage] for a valid certificate that does
+// not have an expected subject alternative name.
 const StageSANMatch = "subject alternative names"
 
-// VerifyError says why a peer's certificate was refused. Stage follows the steps of Envoy's validator,
-// so that logs can be compared.
+// A VerifyError describes why a peer's certificate was rejected. Its stages
+// follow the steps of Envoy's validator, so that the logs of both proxies can
+// be compared.
 type VerifyError struct {
-	// Stage is "no certificate", "chain", "revocation", "subject alternative names", "pinned
-	// certificate" or "identity".
+	// Stage is the check that failed: "no certificate", "chain", "subject
+	// alternative names", "pinned certificate" or "identity". Revocation errors
+	// are reported as "chain".
 	Stage string
-	// Peer is the certificate's identity as claimed; it is not proven when Stage is "chain".
+	// Peer is the identity that the certificate claims. It is not authenticated
+	// if Stage is "chain".
 	Peer string
 	Err  error
 }
@@ -35,22 +39,29 @@ func (e *VerifyError) Error() string {
 
 func (e *VerifyError) Unwrap() error { return e.Err }
 
-// verifier is a compiled envoy CertificateValidationContext. It is immutable, but for what it remembers.
+// A verifier is a compiled Envoy CertificateValidationContext. It is immutable
+// except for its cache of verified chains.
 type verifier struct {
-	anchors          *x509.CertPool // nil: the context has no trusted CA and the chain is not verified
-	anchorCerts      []*x509.Certificate
-	domainRoots      trustDomainRoots // nil: anchors are for all
-	skippedRoots     []string         // certificates of trusted_ca that cannot be read
-	sanMatchers      []sanMatcher     // any one must match; empty: all names accepted
+	// anchors is nil if the context has no trusted CA. The chain is then not
+	// verified.
+	anchors      *x509.CertPool
+	anchorCerts  []*x509.Certificate
+	domainRoots  trustDomainRoots // nil if all anchors apply to all domains
+	skippedRoots []string         // unparsable certificates in trusted_ca
+	// sanMatchers accepts a certificate if any matcher matches. If it is empty,
+	// all names are accepted.
+	sanMatchers      []sanMatcher
 	pinnedCertHashes [][sha256.Size]byte
 	pinnedSPKIHashes [][sha256.Size]byte
 	crls             []*x509.RevocationList
 	crlLeafOnly      bool
-	maxDepth         int // intermediates allowed; -1: no bound
+	maxDepth         int // intermediates allowed; -1 means no limit
 	chainCache       verifyCache
 }
 
-// newVerifier compiles a validation context. path is where it stands in the message, for errors.
+// newVerifier compiles the validation context ctx. Relative file names are
+// resolved against root. path is the location of ctx within its message, for
+// use in errors.
 func newVerifier(root, path string, ctx *tlsv3.CertificateValidationContext) (*verifier, error) {
 	v := &verifier{maxDepth: -1, crlLeafOnly: ctx.GetOnlyVerifyLeafCertCrl()}
 	if err := v.setAnchors(root, path, ctx); err != nil {
@@ -63,7 +74,8 @@ func newVerifier(root, path string, ctx *tlsv3.CertificateValidationContext) (*v
 		return nil, err
 	}
 	if len(v.sanMatchers) > 0 && v.anchors == nil {
-		// Envoy refuses this too: names on a certificate that anybody may have made prove nothing.
+		// Envoy rejects this too. Names in an unverified certificate prove
+		// nothing.
 		return nil, fieldErrorf(path+".match_typed_subject_alt_names",
 			"requires trusted_ca, because names in an unverified certificate cannot be trusted")
 	}
@@ -103,7 +115,8 @@ func (v *verifier) setAnchors(root, path string, ctx *tlsv3.CertificateValidatio
 	return nil
 }
 
-// setNames compiles the matchers of subject alternative names.
+// setSANMatchers compiles the subject alternative name matchers of ctx and adds
+// them to v.
 func (v *verifier) setSANMatchers(path string, ctx *tlsv3.CertificateValidationContext) error {
 	for i, m := range ctx.GetMatchTypedSubjectAltNames() {
 		s, err := newSANMatcher(fmt.Sprintf("%s.match_typed_subject_alt_names[%d]", path, i), m)
@@ -112,7 +125,8 @@ func (v *verifier) setSANMatchers(path string, ctx *tlsv3.CertificateValidationC
 		}
 		v.sanMatchers = append(v.sanMatchers, s)
 	}
-	// Deprecated since Envoy 1.20, but a SAN restriction that is not applied would admit strangers.
+	// This field is deprecated since Envoy 1.20, but ignoring a SAN restriction
+	// would admit unauthorized peers.
 	//nolint:staticcheck // see above
 	for i, m := range ctx.GetMatchSubjectAltNames() {
 		s, err := compileSANMatcher(fmt.Sprintf("%s.match_subject_alt_names[%d]", path, i), m, allSANTypes...)
@@ -124,8 +138,9 @@ func (v *verifier) setSANMatchers(path string, ctx *tlsv3.CertificateValidationC
 	return nil
 }
 
-// setPins reads verify_certificate_hash (hexadecimal SHA-256 of the certificate, colons allowed) and
-// verify_certificate_spki (base64 SHA-256 of the public key).
+// setPins parses the certificate pins of ctx. verify_certificate_hash holds
+// hexadecimal SHA-256 hashes of certificates, optionally with colons.
+// verify_certificate_spki holds base64 SHA-256 hashes of public keys.
 func (v *verifier) setPins(path string, ctx *tlsv3.CertificateValidationContext) error {
 	for i, h := range ctx.GetVerifyCertificateHash() {
 		raw, err := hex.DecodeString(strings.ReplaceAll(h, ":", ""))
@@ -145,16 +160,24 @@ func (v *verifier) setPins(path string, ctx *tlsv3.CertificateValidationContext)
 	return nil
 }
 
-// verifiesAnything reports whether the context checks a peer at all. Without any check Envoy accepts
-// every certificate.
+// hasChecks reports whether v has a trusted CA or a pin. Without either, Envoy
+// accepts every certificate.
 func (v *verifier) hasChecks() bool {
 	return v.anchors != nil || len(v.pinnedCertHashes) > 0 || len(v.pinnedSPKIHashes) > 0
 }
 
-// check verifies a peer's chain (leaf first, non-empty) as Envoy's default validator does: chain up to a
-// trust anchor and validity at now, extended key usage for the peer's role (a certificate without that
-// extension serves all roles), revocation lists, pins, then names. hosts replaces the context's SAN
-// matchers with "names one of these hosts" when not empty; extraHosts is checked in addition.
+// verifyPeer verifies a peer's chain, which must be non-empty and start with
+// the leaf. Like Envoy's default validator, it checks these in order:
+//   - The chain leads to a trust anchor and is valid at now.
+//   - The extended key usage permits usage. A certificate without that
+//     extension permits all usages.
+//   - No certificate is revoked.
+//   - The leaf matches a pin, if any are configured.
+//   - The leaf has an expected name.
+//
+// If hosts is not empty, the leaf must be valid for one of those hosts, and the
+// context's SAN matchers are ignored. If extraHosts is not empty, the leaf must
+// also be valid for one of those.
 func (v *verifier) verifyPeer(
 	chain []*x509.Certificate, usage x509.ExtKeyUsage, now time.Time, hosts, extraHosts []string,
 ) error {
@@ -198,7 +221,8 @@ func (v *verifier) checkChain(chain []*x509.Certificate, usage x509.ExtKeyUsage,
 	return err
 }
 
-// findPath returns a path from the leaf to an anchor that meets every demand.
+// findValidPath returns a path from the leaf of chain to a trust anchor that
+// satisfies the key usage, the depth limit and the revocation lists.
 func (v *verifier) findValidPath(
 	chain []*x509.Certificate, usage x509.ExtKeyUsage, now time.Time,
 ) ([]*x509.Certificate, error) {
@@ -214,7 +238,8 @@ func (v *verifier) findValidPath(
 	if err != nil {
 		return nil, err
 	}
-	// Several paths may exist (cross-signed roots); one that meets every demand is enough.
+	// Cross-signed roots can produce several paths. One acceptable path is
+	// enough.
 	for _, path := range found {
 		if err = v.checkPath(path, now); err == nil {
 			return path, nil
@@ -230,8 +255,10 @@ func (v *verifier) checkPath(path []*x509.Certificate, now time.Time) error {
 	if len(v.crls) == 0 {
 		return nil
 	}
-	// As OpenSSL's CRL_CHECK_ALL: every certificate of the path needs a current list of its issuer, also
-	// the self-signed root. An anchor that is not self-signed has no issuer here and is not checked.
+	// As with OpenSSL's CRL_CHECK_ALL, every certificate in the path needs a
+	// current revocation list from its issuer, including the self-signed root.
+	// An anchor that is not self-signed has no issuer in the path and is not
+	// checked.
 	for i, c := range path {
 		issuer := c
 		if i+1 < len(path) {
@@ -271,7 +298,9 @@ func (v *verifier) checkRevoked(c, issuer *x509.Certificate, now time.Time) erro
 					r.RevocationTime.Format(time.RFC3339))
 			}
 		}
-		checked = true // not listed here; another list of the same issuer may still name it
+		// This list does not revoke c, but another list from the same issuer
+		// might.
+		checked = true
 	}
 	if checked {
 		return nil
@@ -287,8 +316,8 @@ func (v *verifier) formatSANMatchers() string {
 	return "[" + strings.Join(out, ", ") + "]"
 }
 
-// names prints the subject alternative names of a certificate for an error message, the first few only:
-// they are the peer's choice.
+// formatSANs formats the subject alternative names of c for an error message.
+// It includes only the first five, because the peer controls them.
 func formatSANs(c *x509.Certificate) string {
 	all := slices.Concat(uriSANs(c), c.DNSNames, sansOfType(c, tlsv3.SubjectAltNameMatcher_IP_ADDRESS))
 	const maxNames = 5

@@ -112,7 +112,9 @@ func TestVerifierConstraints(t *testing.T) {
 			}
 			certs := chain
 			now := time.Now()
-			if tc.after > 0 { // later than the leaf's usual end: issue one that lives on
+			// The default leaf would have expired by then, so issue one with a
+			// longer lifetime.
+			if tc.after > 0 {
 				long, _ := inter.issue(t, leafSpec{uris: []string{clientID}, notAfter: now.Add(12 * time.Hour)})
 				certs = append(testutil.Must(parseCertificates(long)), inter.cert)
 			}
@@ -143,7 +145,8 @@ func TestDNSNameMatch(t *testing.T) {
 	}
 }
 
-// Identities are compared byte for byte: what net/url would print differs.
+// TestURISANsAreRaw verifies that identities keep their exact bytes, which can
+// differ from the form that net/url prints.
 func TestURISANsAreRaw(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	const odd = "spiffe://cluster.local/ns/a%2Fb/sa/x%41"
@@ -154,7 +157,9 @@ func TestURISANsAreRaw(t *testing.T) {
 	}
 }
 
-// A name that crypto/x509 does not read is nobody's identity: neither the only one of a certificate, nor the first of two.
+// TestMisencodedURISANsAreIgnored verifies that a name that crypto/x509 does
+// not parse as a URI never becomes the peer's identity, even if it is the
+// certificate's only or first URI.
 func TestMisencodedURISANsAreIgnored(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	const web, admin = "spiffe://cluster.local/ns/shop/sa/web", "spiffe://cluster.local/ns/shop/sa/admin"

@@ -8,22 +8,32 @@ import (
 	"time"
 )
 
-// proven remembers which chains lead to a verifier's trust anchors, by every byte that the peer sent. Workloads connect again and
-// again with a certificate that lives for a day, and the signature on it was a sixth of what a handshake costs here.
+// A verifyCache records the certificate chains that have been verified against
+// a verifier's trust anchors. It is keyed by a hash of all bytes of the chain.
+// Workloads reconnect many times with a certificate that lives for a day, and
+// checking its signature was a sixth of the cost of a handshake.
 //
-// It says something of certificates, which are public, and nothing of peers: that a peer has the key is proven by TLS in each
-// handshake, and names and pins are looked at each time. Time is, too: an answer holds while all certificates of the path do. Only
-// what was accepted is remembered, so that nobody without a certificate of the mesh can fill it; and nothing is with revocation
-// lists, which say something else as time goes by. It lasts as long as its verifier, which is made anew when anchors change.
+// The cache holds facts about certificates, which are public, and none about
+// peers. Every handshake still proves that the peer has the private key, and
+// still checks names and pins. An entry is used only while all certificates of
+// its path are valid.
+//
+// Only accepted chains are cached, so a client without a mesh certificate
+// cannot fill the cache. Nothing is cached if revocation lists are configured,
+// because their results change over time. The cache lives as long as its
+// verifier, which is replaced when the trust anchors change.
 type verifyCache struct {
 	mu     sync.Mutex
 	chains map[chainKey]validityPeriod
 }
 
-// maxProven bounds what is remembered: half a megabyte, for as many identities as a waypoint hears from in a day.
+// maxCachedChains limits the number of entries in a verifyCache. A full cache
+// uses half a megabyte and covers as many identities as connect to a waypoint
+// in a day.
 const maxCachedChains = 4096
 
-// chainKey is the hash of a chain and what it was checked for.
+// A chainKey is the hash of a certificate chain and the extended key usage that
+// it was verified for.
 type chainKey [sha256.Size]byte
 
 func newChainKey(chain []*x509.Certificate, usage x509.ExtKeyUsage) (k chainKey) {
@@ -31,18 +41,21 @@ func newChainKey(chain []*x509.Certificate, usage x509.ExtKeyUsage) (k chainKey)
 	var n [8]byte
 	write := func(v int) {
 		binary.BigEndian.PutUint64(n[:], uint64(v))
-		_, _ = h.Write(n[:]) // a hash takes everything
+		_, _ = h.Write(n[:]) // writing to a hash never fails
 	}
 	write(int(usage))
 	for _, c := range chain {
-		write(len(c.Raw)) // so that no two chains are the same bytes
+		// The length prefix keeps different chains from having the same
+		// encoding.
+		write(len(c.Raw))
 		_, _ = h.Write(c.Raw)
 	}
 	h.Sum(k[:0])
 	return k
 }
 
-// validity is when all certificates of a path are valid.
+// A validityPeriod is the time range in which all certificates of a path are
+// valid.
 type validityPeriod struct{ notBefore, notAfter time.Time }
 
 func commonValidity(path []*x509.Certificate) (v validityPeriod) {
@@ -57,7 +70,9 @@ func commonValidity(path []*x509.Certificate) (v validityPeriod) {
 	return v
 }
 
-// holds tells whether a chain was accepted before and all of its path is valid now.
+// isVerified reports whether the chain with key k was accepted before and all
+// certificates of its path are valid at now. It evicts the entry if it has
+// expired.
 func (p *verifyCache) isVerified(k chainKey, now time.Time) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -79,7 +94,9 @@ func (p *verifyCache) add(k chainKey, v validityPeriod) {
 		p.chains = map[chainKey]validityPeriod{}
 	}
 	if len(p.chains) >= maxCachedChains {
-		for old := range p.chains { // any one: whoever it was pays once more
+		// Evict an arbitrary entry. That chain is verified again on its next
+		// use.
+		for old := range p.chains {
 			delete(p.chains, old)
 			break
 		}

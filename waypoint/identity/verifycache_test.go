@@ -12,8 +12,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// A chain that was accepted is accepted again while its certificates are valid, by its own verifier, for the same use, and only if it
-// is the same byte for byte.
+// TestVerifyCache verifies that an accepted chain is served from the cache only
+// while its certificates are valid, for the same verifier and key usage, and if
+// it is byte-for-byte identical.
 func TestVerifyCache(t *testing.T) {
 	root := newTestCA(t, "root", nil)
 	inter := newTestCA(t, "intermediate", root)
@@ -43,7 +44,7 @@ func TestVerifyCache(t *testing.T) {
 	if n := remembered(v); n != 1 {
 		t.Fatalf("%d chains are remembered", n)
 	}
-	// It is what is remembered that answers: without its anchors the verifier could not.
+	// Remove the anchors, so that only the cache can accept the chain.
 	v.anchors = x509.NewCertPool()
 	wantError(t, v.verifyPeer(chain, client, now, nil, nil), "")
 
@@ -100,7 +101,8 @@ func TestVerifyCache(t *testing.T) {
 	})
 }
 
-// Chains are told apart by their bytes, and by where each certificate ends.
+// TestChainKeysAreDistinct verifies that a chain's key depends on its bytes and
+// on the boundaries between its certificates.
 func TestChainKeysAreDistinct(t *testing.T) {
 	key := func(first, second string) chainKey {
 		return newChainKey([]*x509.Certificate{{Raw: []byte(first)}, {Raw: []byte(second)}}, x509.ExtKeyUsageClientAuth)
@@ -110,7 +112,9 @@ func TestChainKeysAreDistinct(t *testing.T) {
 	}
 }
 
-// A path is valid from the latest beginning to the earliest end, whichever certificates have them.
+// TestCommonValidityOfPath verifies that a path is valid from the latest
+// NotBefore to the earliest NotAfter, regardless of the order of its
+// certificates.
 func TestCommonValidityOfPath(t *testing.T) {
 	at := func(s int64) time.Time { return time.Unix(s, 0) }
 	long, short := &x509.Certificate{NotBefore: at(1), NotAfter: at(4)},

@@ -9,19 +9,24 @@ import (
 	"github.com/fsnotify/fsnotify"
 )
 
-// resyncInterval is how often watched files are read again without any event. Directories that appear
-// late, bind mounts and lost events are found this way; reading a few small files costs nothing.
+// resyncInterval is how often watched files are reloaded even without an event.
+// This covers directories that appear late, bind mounts and lost events.
+// Reading a few small files is cheap.
 const resyncInterval = 10 * time.Second
 
-// fileWatcher calls functions after files have changed. It watches the directories: Kubernetes replaces
-// mounted secrets by swapping a symbolic link beside them, which no watch of the file itself reports.
+// A fileWatcher runs callbacks after files change. It watches the parent
+// directories, because Kubernetes updates a mounted secret by swapping a
+// symbolic link in the same directory. A watch on the file itself would not
+// report that.
 type fileWatcher struct {
 	debounce time.Duration
 	log      *slog.Logger
 	done     chan struct{}
 
-	mu        sync.Mutex
-	inotify   *fsnotify.Watcher // nil: not started, or the system refuses (then only resync works)
+	mu sync.Mutex
+	// inotify is nil before the first watch, or if the system cannot provide
+	// one. Changes are then detected only by the periodic resync.
+	inotify   *fsnotify.Watcher
 	started   bool
 	closed    bool
 	dirs      map[string]bool // a set
@@ -32,8 +37,9 @@ func newFileWatcher(debounce time.Duration, log *slog.Logger) *fileWatcher {
 	return &fileWatcher{debounce: debounce, log: log, done: make(chan struct{}), dirs: map[string]bool{}}
 }
 
-// watch calls fn, on the watcher's goroutine, after any change beside one of the paths, and at each
-// resync. fn compares contents itself.
+// watch registers fn to be called after any change in the directory of one of
+// the paths, and at each resync. fn runs on the watcher's goroutine and must
+// itself determine whether the contents have changed.
 func (w *fileWatcher) watch(paths []string, fn func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -56,8 +62,10 @@ func (w *fileWatcher) watch(paths []string, fn func()) {
 	w.addDirs()
 }
 
-// addDirs hands all directories to inotify. Adding one again is harmless, and needed when it did not exist
-// before or was replaced; an error leaves that directory to the resync.
+// addDirs adds all watched directories to inotify. Adding a directory again is
+// harmless, and is necessary if it did not exist before or was replaced. A
+// directory that cannot be added is covered by the periodic resync. The caller
+// must hold w.mu.
 func (w *fileWatcher) addDirs() {
 	if w.inotify == nil || w.closed {
 		return
@@ -71,7 +79,7 @@ func (w *fileWatcher) run(inotify *fsnotify.Watcher) {
 	var events chan fsnotify.Event
 	var errs chan error
 	if inotify != nil {
-		defer func() { _ = inotify.Close() }() // nothing can be done about a failing close
+		defer func() { _ = inotify.Close() }() // a close error is not actionable
 		events, errs = inotify.Events, inotify.Errors
 	}
 	resync := time.NewTicker(resyncInterval)

@@ -14,12 +14,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// Files are read when events have ceased for a while, and every ten seconds whatever inotify does.
+// TestWatcherDebounceAndResync verifies that files are reloaded after events
+// have stopped for the debounce time, and every ten seconds regardless of
+// inotify.
 func TestWatcherDebounceAndResync(t *testing.T) {
 	for given, quiet := range map[time.Duration]time.Duration{0: 100 * time.Millisecond, time.Second: time.Second} {
 		inotify := *testutil.Must(fsnotify.NewWatcher())
 		synctest.Test(t, func(t *testing.T) {
-			inotify.Events, inotify.Errors = make(chan fsnotify.Event), make(chan error) // the test makes the events
+			// The test generates the events.
+			inotify.Events, inotify.Errors = make(chan fsnotify.Event), make(chan error)
 			var log logBuffer
 			w := NewStore(StoreOptions{Debounce: given, Log: log.logger()}).watcher
 			defer w.close()
@@ -66,7 +69,9 @@ func TestWatcherDebounceAndResync(t *testing.T) {
 	}
 }
 
-// All files of a store share one inotify, of which a user has few. A closed store opens none.
+// TestWatcherSharesInotifyInstance verifies that all files of a store share one
+// inotify instance, because the number per user is limited. A closed watcher
+// must not open one.
 func TestWatcherSharesInotifyInstance(t *testing.T) {
 	var log logBuffer
 	w := newFileWatcher(time.Second, log.logger())

@@ -1,7 +1,6 @@
-// Package localreply gives the proxy's own answers another status, text and headers, as a configuration wants them: error pages of one's own
-// (local_reply_config of envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager).
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// Package localreply customizes the status, body and headers of local replies,
+// for example to serve custom error pages. It implements local_reply_config of
+// envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager.
 package localreply
 
 import (
@@ -22,28 +21,30 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
-// Pages are compiled. They may be used by many requests at the same time.
+// A Rewriter is a compiled local_reply_config. It is safe for concurrent use.
 type Rewriter struct {
 	mappers       []mapper
 	defaultFormat *bodyFormat
 }
 
-// mapper is for the answers that a filter of access logs picks. The first that does counts.
+// A mapper rewrites the local replies that match its access log filter. Only
+// the first matching mapper applies.
 type mapper struct {
 	matches func(*telemetry.Record) bool
-	status  int         // 0: as it is
-	body    *string     // nil: as it is
-	format  *bodyFormat // nil: that of all
+	status  int         // 0 keeps the status
+	body    *string     // nil keeps the body
+	format  *bodyFormat // nil selects the default format
 	headers route.HeaderOps
 }
 
-// page makes a body of a record.
+// A bodyFormat renders the body of a local reply from a request's record.
 type bodyFormat struct {
 	line        format.Line
 	contentType string
 }
 
-// Compile compiles a configuration; nil in, nil out. Notes name what is left out.
+// Compile compiles c, and returns notes about the settings that it ignores. It
+// returns a nil Rewriter if c is nil.
 func Compile(c *hcmv3.LocalReplyConfig, o route.Options) (*Rewriter, []string, error) {
 	if c == nil {
 		return nil, nil, nil
@@ -86,7 +87,7 @@ func Compile(c *hcmv3.LocalReplyConfig, o route.Options) (*Rewriter, []string, e
 
 func compileBodyFormat(f *corev3.SubstitutionFormatString, o route.Options) (*bodyFormat, error) {
 	if f == nil {
-		return nil, nil //nolint:nilnil // the text stays
+		return nil, nil //nolint:nilnil // the body is not formatted
 	}
 	line, err := format.FromProto(f, o.Format)
 	p := &bodyFormat{line: line, contentType: f.GetContentType()}
@@ -99,7 +100,10 @@ func compileBodyFormat(f *corev3.SubstitutionFormatString, o route.Options) (*bo
 	return p, err
 }
 
-// Rewrite changes an answer whose status is in h, and returns its body. rec is the request's record, which has the answer's head and text while the pages are made.
+// Rewrite applies the configuration to the local reply with headers h and the
+// given body. It modifies h and returns the new body. rec is the request's
+// record; it temporarily holds the reply's status, headers and body, so that
+// filters and formats can use them.
 func (p *Rewriter) Rewrite(h *message.Head, body string, rec *telemetry.Record) string {
 	status, headers := rec.ResponseCode, rec.ResponseHeaders
 	rec.ResponseCode, rec.ResponseHeaders = h.Status, h
@@ -107,7 +111,7 @@ func (p *Rewriter) Rewrite(h *message.Head, body string, rec *telemetry.Record) 
 	use, text, oldType := p.defaultFormat, body, h.Fields.Value(header.ContentType)
 	if i := slices.IndexFunc(p.mappers, func(m mapper) bool { return m.matches(rec) }); i >= 0 {
 		m := &p.mappers[i]
-		m.headers.Apply(h, rec) // they can tell what the status was
+		m.headers.Apply(h, rec) // the headers see the original status
 		if m.status != 0 {
 			h.Status, rec.ResponseCode = m.status, m.status
 		}
@@ -121,7 +125,8 @@ func (p *Rewriter) Rewrite(h *message.Head, body string, rec *telemetry.Record) 
 		rec.LocalReplyBody = text
 		text, contentType = string(use.line.Append(nil, rec)), use.contentType
 	}
-	// The type that an answer had is not that of another text, and one that the mapper has set is meant for it.
+	// The original content type does not apply to a changed body, but one that
+	// the mapper has set does.
 	if newType := h.Fields.Value(header.ContentType); newType == "" || text != body && newType == oldType {
 		h.Fields.Set(header.ContentType, contentType)
 	}

@@ -15,7 +15,7 @@ func TestRewriteAppliesMappersAndFormats(t *testing.T) {
 	const denied = `"filter": {"status_code_filter": {"comparison": {"op": "EQ", "value": {"default_value": 403, "runtime_key": "k"}}}}`
 	for _, c := range []struct {
 		name, config      string
-		status            int // of the answer, whose text is "no"
+		status            int // of the original reply, whose body is "no"
 		want              int
 		body, contentType string
 	}{

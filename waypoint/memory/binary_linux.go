@@ -10,14 +10,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// releaseBinary tells the kernel that this process does not need the pages of its own binary for now. Start-up touches most of them
-// once: every package's initialisers, the descriptors of all protobuf types, the decoders of the configuration. They count as
-// resident until somebody else needs the memory, though hardly any of them will be read again: 30 MB before, 5 MB after.
+// releaseBinaryPages asks the kernel to drop the resident pages of the running
+// executable. Startup touches most of them once, for package initializers,
+// protobuf descriptors and configuration decoders. They then count as resident
+// until there is memory pressure, although few are read again. Releasing them
+// reduces their size from 30 MB to 5 MB.
 //
-// What is needed after all comes back from the page cache, 64 KiB per fault in about a microsecond; at worst that is a few hundred
-// faults once. Only mappings are given up that cannot be written and have no page of the process's own (smaps: Anonymous): what they
-// hold is in the file. Where a linker has put relocations, as in position-independent binaries, a mapping that cannot be written any more was, and
-// without its pages the process would crash.
+// Pages that are needed again are reloaded from the page cache, at 64 KiB and
+// about a microsecond per fault. At worst, this causes a few hundred faults
+// once.
+//
+// Only read-only mappings without anonymous pages (Anonymous in smaps) are
+// released, because their contents are in the file. In a position-independent
+// binary, a read-only mapping may contain relocations that were written
+// earlier, and dropping those pages would crash the process.
 func releaseBinaryPages() error {
 	exe, err := os.Readlink("/proc/self/exe")
 	if err != nil {
@@ -27,8 +33,8 @@ func releaseBinaryPages() error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = maps.Close() }() // only read
-	var m memoryMapping                 // that the lines are about
+	defer func() { _ = maps.Close() }() // the file is only read
+	var m memoryMapping                 // the entry currently being read
 	lines := bufio.NewScanner(maps)
 	for lines.Scan() {
 		anonymous, isAnonymousLine := strings.CutPrefix(lines.Text(), "Anonymous:")
@@ -42,26 +48,31 @@ func releaseBinaryPages() error {
 			m = memoryMapping{}
 			continue
 		}
-		// Not unix.Madvise: it wants a slice, and the binary's text is not Go memory.
+		// unix.Madvise cannot be used, because it requires a slice and the
+		// binary's text is not Go memory.
 		if _, _, e := unix.Syscall(unix.SYS_MADVISE, m.start, m.end-m.start, unix.MADV_DONTNEED); e != 0 {
 			return fmt.Errorf("madvise: %w", e)
 		}
-		m = memoryMapping{} // what follows may have no name
+		m = memoryMapping{} // the next entry may have no path
 	}
 	return lines.Err()
 }
 
-// mapping is the first line of an entry of /proc/self/smaps: "00400000-0147a000 r-xp 00000000 fe:00 10027651    /usr/local/bin/waypoint".
+// A memoryMapping is the parsed first line of an entry in /proc/self/smaps,
+// such as "00400000-0147a000 r-xp 00000000 fe:00 10027651
+// /usr/local/bin/waypoint".
 type memoryMapping struct {
 	start, end uintptr
-	writable   bool // or shared, which amounts to the same here: its pages are not ours alone to give up
-	path       string
+	// writable is also true for a shared mapping, whose pages must not be
+	// released either.
+	writable bool
+	path     string
 }
 
 func parseMapping(line string) (m memoryMapping, ok bool) {
 	f := strings.Fields(line)
 	if len(f) < 6 {
-		return m, false // anonymous
+		return m, false // an anonymous mapping
 	}
 	from, to, ok := strings.Cut(f[0], "-")
 	start, err1 := strconv.ParseUint(from, 16, 64)
@@ -69,7 +80,7 @@ func parseMapping(line string) (m memoryMapping, ok bool) {
 	if !ok || err1 != nil || err2 != nil || end <= start || len(f[1]) != 4 {
 		return m, false
 	}
-	path := strings.Join(f[5:], " ") // as readlink has it, but for blanks in a row
+	path := strings.Join(f[5:], " ") // matches readlink, except repeated spaces
 	return memoryMapping{
 		start: uintptr(start), end: uintptr(end), writable: f[1][1] == 'w' || f[1][3] == 's', path: path,
 	}, true

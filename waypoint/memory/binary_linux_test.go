@@ -12,13 +12,15 @@ func TestReleaseBinaryPages(t *testing.T) {
 	if err := releaseBinaryPages(); err != nil {
 		t.Fatal(err)
 	}
-	// The test goes on, in the same binary: what it needs has come back by now, and is far from everything.
+	// The test keeps running in the same binary. The pages that it needs have
+	// been reloaded by now, but they are only a part of the total.
 	if after := residentFileKiB(t); after > before*9/10 {
 		t.Errorf("%d KiB of files are resident after %d before", after, before)
 	}
 }
 
-// residentFile is how many KiB of mapped files are resident.
+// residentFileKiB returns the resident size of the process's file mappings, in
+// KiB.
 func residentFileKiB(t *testing.T) int {
 	t.Helper()
 	text, err := os.ReadFile("/proc/self/status")

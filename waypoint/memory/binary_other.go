@@ -2,5 +2,6 @@
 
 package memory
 
-// releaseBinary does nothing where a waypoint is only tried out; see binary_linux.go.
+// releaseBinaryPages does nothing on this platform, where the waypoint runs
+// only for testing. See binary_linux.go.
 func releaseBinary() error { return nil }

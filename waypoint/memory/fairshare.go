@@ -7,15 +7,18 @@ import (
 	"time"
 )
 
-// FairShare knows how many tunnels each client has, and ends tunnels of those who have most when there is no memory for others. A client is an identity, which
-// may have several connections.
+// FairShare divides memory among clients under memory pressure. It counts each
+// client's busy tunnels, and resets tunnels of the busiest client to admit work
+// from others. A client is an identity, which may have several connections.
 type FairShare struct {
-	Evicted atomic.Uint64 // tunnels, for those of other clients
+	Evicted atomic.Uint64 // tunnels reset to free memory
 
 	listConnections func() []Connection
 
-	// refused are the connections that others may take from. They are refused without a look at the others, so that a thousand of them do not wait for each
-	// other. The map is made with each count and not changed.
+	// overShare holds the connections that may not evict other tunnels, with
+	// the time of the count. Their requests are rejected without taking mu, so
+	// that a thousand of them do not contend for it. Each count creates a new
+	// map, which is never modified.
 	overShare atomic.Pointer[map[netip.AddrPort]time.Time]
 
 	mu        sync.Mutex
@@ -24,19 +27,21 @@ type FairShare struct {
 	clients   map[string]*clientLoad
 }
 
-// Connection is one that a client has opened.
+// A Connection is an HBONE connection that a client has opened.
 type Connection struct {
-	Client  string // its identity
+	Client  string // the client's identity
 	Remote  netip.AddrPort
 	Tunnels interface {
-		// AtWork returns how many tunnels have something under way, and of how many the client does not read what it has asked for.
+		// BusyStreams returns the number of tunnels with work in flight, and
+		// how many of them are stalled because the client is not reading.
 		BusyStreams() (all, stalled int)
-		// GiveUpOne resets a tunnel, a stalled one if there is any. false: none has anything under way.
+		// ShedStream resets one busy tunnel, preferring a stalled one. It
+		// returns false if no tunnel is busy.
 		ShedStream() bool
 	}
 }
 
-// load is what a connection has under way.
+// connLoad holds the number of busy and stalled tunnels on one connection.
 type connLoad struct {
 	Connection
 	client           *clientLoad
@@ -48,15 +53,18 @@ type clientLoad struct {
 	conns   []*connLoad
 }
 
-// NewFairShare returns a FairShare over the connections that are open when it is asked.
+// NewFairShare returns a FairShare that calls connections to list the currently
+// open connections.
 func NewFairShare(connections func() []Connection) *FairShare {
 	return &FairShare{listConnections: connections}
 }
 
-// countAgain is how long a count is good for. It is also how long a client must have read nothing to be called stalled.
+// recountInterval is how long a count of tunnels stays valid. It is also how
+// long a client must have read nothing for its tunnel to be considered stalled.
 const recountInterval = 250 * time.Millisecond
 
-// count is called with the lock held.
+// recountLocked counts the busy tunnels of all connections and clients, and
+// rebuilds s.overShare. The caller must hold s.mu.
 func (s *FairShare) recountLocked() {
 	s.conns, s.clients = map[netip.AddrPort]*connLoad{}, map[string]*clientLoad{}
 	for _, c := range s.listConnections() {
@@ -76,7 +84,7 @@ func (s *FairShare) recountLocked() {
 	s.overShare.Store(&overShare)
 }
 
-// add is called with the lock held.
+// addConnLocked starts tracking c under its client. The caller must hold s.mu.
 func (s *FairShare) addConnLocked(c Connection) *connLoad {
 	owner := s.clients[c.Client]
 	if owner == nil {
@@ -89,10 +97,11 @@ func (s *FairShare) addConnLocked(c Connection) *connLoad {
 	return l
 }
 
-// begun notes that the client with this address has one tunnel more. It is called with the lock held.
+// addStreamLocked counts one more busy tunnel on the connection from addr. The
+// caller must hold s.mu.
 func (s *FairShare) addStreamLocked(addr netip.AddrPort) {
 	l := s.conns[addr]
-	if l == nil { // it has connected since the count
+	if l == nil { // connected after the last count
 		for _, c := range s.listConnections() {
 			if c.Remote == addr {
 				l = s.addConnLocked(c)
@@ -106,11 +115,14 @@ func (s *FairShare) addStreamLocked(addr netip.AddrPort) {
 	l.client.streams++
 }
 
-// fair tells whether the client with this address may have one of another's tunnels: if it has less than half as many, or that connection has. It is called with the
-// lock held.
+// isBelowFairShareLocked reports whether the connection with the remote address
+// to may evict a tunnel of from, which belongs to the client busiest. That is
+// allowed if its client has fewer than half as many busy tunnels as busiest. If
+// both connections belong to the same client, the connections are compared
+// instead. The caller must hold s.mu.
 func (s *FairShare) isBelowFairShareLocked(to netip.AddrPort, busiest *clientLoad, from *connLoad) bool {
 	mine, theirs := 0, from.streams
-	if l := s.conns[to]; l != nil { // else it has just come
+	if l := s.conns[to]; l != nil { // otherwise it has just connected
 		if mine = l.streams; l.client != busiest {
 			mine, theirs = l.client.streams, busiest.streams
 		}
@@ -118,11 +130,14 @@ func (s *FairShare) isBelowFairShareLocked(to netip.AddrPort, busiest *clientLoa
 	return 2*mine < theirs
 }
 
-// Give ends a tunnel for one of the client with this address, and tells whether it did. It takes from who has most: a tunnel whose client does not
-// read what it has asked for, if there is one, and else one of a client, or a connection, that has more than twice as many.
+// EvictFor resets a tunnel of the busiest client to make room for new work on
+// the connection with the remote address to, and reports whether it did. It
+// resets a stalled tunnel if that client has one. Otherwise, it evicts only
+// from a client or connection with more than twice as many busy tunnels as the
+// requester.
 func (s *FairShare) EvictFor(to netip.AddrPort) bool {
 	var at time.Time
-	isOverShare := false // before the first count
+	isOverShare := false // the default before the first count
 	if overShare := s.overShare.Load(); overShare != nil {
 		at, isOverShare = (*overShare)[to]
 	}
@@ -151,7 +166,8 @@ func (s *FairShare) EvictFor(to netip.AddrPort) bool {
 	}
 }
 
-// shed ends n tunnels of those who have most.
+// shed resets up to n tunnels, each from the client that is busiest at that
+// point.
 func (s *FairShare) shed(n int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -169,8 +185,10 @@ func (s *FairShare) shed(n int64) {
 	}
 }
 
-// most finds the client that has most under way, and the connection of it that is to lose a tunnel: the one with most that are stalled. nil: none
-// has anything under way. It is called with the lock held.
+// busiestLocked returns the client with the most busy tunnels, and the
+// connection from which to evict one, which is the client's connection with the
+// most stalled tunnels. It returns nil if no tunnel is busy. The caller must
+// hold s.mu.
 func (s *FairShare) busiestLocked() (busiest *clientLoad, from *connLoad) {
 	for _, c := range s.clients {
 		if busiest == nil || c.streams > busiest.streams {
@@ -188,7 +206,8 @@ func (s *FairShare) busiestLocked() (busiest *clientLoad, from *connLoad) {
 	return busiest, from
 }
 
-// end resets a tunnel of a connection. false: what it had under way has ended by itself. It is called with the lock held.
+// evictOneLocked resets one tunnel of the connection from. It returns false if
+// the connection no longer has a busy tunnel. The caller must hold s.mu.
 func (s *FairShare) evictOneLocked(from *connLoad) bool {
 	if !from.Tunnels.ShedStream() {
 		from.client.streams -= from.streams

@@ -8,42 +8,54 @@ import (
 	"time"
 )
 
-// GC collects garbage and gives memory back to the system when much of it has become free at once: when a large configuration
-// has been compiled, and when many tunnels have gone idle, or their clients have left. Without it an idle process would do so every two minutes only, and keep
-// decoded protobufs and goroutines' stacks until then. The pages of the binary go too; see releaseBinary.
+// A Reclaimer runs the garbage collector and returns memory to the operating
+// system after a lot of it has become free: when a large configuration has been
+// compiled, or when many tunnels have gone idle or been closed. An idle Go
+// process would otherwise collect only every two minutes, and keep decoded
+// protobufs and goroutine stacks until then. The Reclaimer also releases the
+// executable's pages; see releaseBinaryPages.
 type Reclaimer struct {
 	Log *slog.Logger
 
 	mu                  sync.Mutex
-	parkedTunnels       int // tunnels parked, or gone, since the last time
+	parkedTunnels       int // parked or closed since the last release
 	lastReleaseAt       time.Time
-	lastReleaseDuration time.Duration // the last time
+	lastReleaseDuration time.Duration
 	releaseScheduled    bool
-	configLoaded        bool // a configuration has been loaded once
+	configLoaded        bool // a configuration has been loaded before
 
-	heavyUpdates int  // heavy ones, after the first
-	gcScheduled  bool // their garbage, soon
+	heavyUpdates int  // excludes the first configuration
+	gcScheduled  bool // a collection after an update is pending
 }
 
 const (
-	// manyIdle goroutines are some megabytes of stacks: worth a collection, which takes a few milliseconds of one core.
+	// parkedTunnelThreshold is the number of parked tunnels that triggers a
+	// release. Their stacks add up to several megabytes, which justifies a
+	// collection of a few milliseconds on one core.
 	parkedTunnelThreshold = 500
-	// Twenty times as long as the last time took passes in between, though not more than longestPause: so a load that comes and goes does not pay for it all the
-	// time. With 10,000 tunnels that is a second or two.
+	// The time between two releases is releaseDelayFactor times the duration of
+	// the last one, but at most maxReleaseDelay. This limits the cost under a
+	// fluctuating load. With 10,000 tunnels, the delay is one or two seconds.
 	releaseDelayFactor = 20
 	maxReleaseDelay    = 10 * time.Second
-	// shortestPause leaves time for what follows the first event: more tunnels that park, the next part of a configuration.
+	// minReleaseDelay leaves time for related events to follow the first one,
+	// such as more tunnels parking or the next part of a configuration.
 	minReleaseDelay = time.Second
-	// heavyCompile is the time of a compilation that left enough garbage behind: tens of megabytes.
+	// heavyCompileTime is the compile time from which a configuration update
+	// leaves enough garbage, tens of megabytes, to justify a collection.
 	heavyCompileTime = 100 * time.Millisecond
-	// heavyUpdate is the size of resources whose reception did, though little of them had to be compiled: one service more among
-	// thousands.
+	// heavyUpdateBytes is the size of received xDS resources that justifies a
+	// collection even if little had to be compiled, as when one service is
+	// added to thousands.
 	heavyUpdateBytes = 8 << 20
-	// collectDelay is shorter than what passes between most pushes, and long enough for requests that have waited for this one.
+	// collectDelay is the delay before the collection that follows a heavy
+	// update. It is shorter than the time between most pushes, and long enough
+	// for requests that were waiting for the push to proceed.
 	collectDelay = 200 * time.Millisecond
 )
 
-// Parked notes that n tunnels have given their goroutines back, or are gone.
+// RecordParked records that n tunnels have released their goroutines or have
+// closed. Once enough have done so, it schedules a release of memory.
 func (g *Reclaimer) RecordParked(n int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -52,8 +64,10 @@ func (g *Reclaimer) RecordParked(n int) {
 	}
 }
 
-// Loaded notes that a configuration has come into force whose compilation took so long, after so many bytes of resources. The first
-// always counts: the process has started just now.
+// RecordConfigLoad records that a configuration became active. took is its
+// compile time, and bytes is the size of the received resources. A heavy update
+// schedules a collection. The first configuration always schedules a release of
+// memory, because the process has just started.
 func (g *Reclaimer) RecordConfigLoad(took time.Duration, bytes int64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -65,8 +79,11 @@ func (g *Reclaimer) RecordConfigLoad(took time.Duration, bytes int64) {
 	}
 }
 
-// collect has the garbage of a heavy update collected at once, so that it is not done in the middle of the next one. The memory is given
-// back when no other has come for a while: the next one would have to ask the system for as much. It is called with the lock held.
+// scheduleCollectLocked schedules a prompt collection after a heavy update, so
+// that it does not run during the next update. Memory is returned to the
+// operating system only if no other heavy update follows within
+// maxReleaseDelay, because that update would have to allocate it again. The
+// caller must hold g.mu.
 func (g *Reclaimer) scheduleCollectLocked() {
 	if !g.gcScheduled {
 		g.gcScheduled = true
@@ -88,7 +105,8 @@ func (g *Reclaimer) scheduleCollectLocked() {
 	})
 }
 
-// release gives memory back soon. It is called with the lock held.
+// scheduleReleaseLocked arranges for free memory to be returned to the
+// operating system soon. The caller must hold g.mu.
 func (g *Reclaimer) scheduleReleaseLocked() {
 	if g.releaseScheduled {
 		return

@@ -1,16 +1,20 @@
-// Package memory decides what happens when a waypoint runs short of memory.
+// Package memory implements admission control and load shedding for a waypoint
+// under memory pressure.
 //
-// A [Monitor] says whether there is memory for one more request or TCP session:
+// A [Monitor] admits a new request or TCP session if
 //
-//	live memory + work that has begun since it was measured × what it may take  ≤  three quarters of the memory limit
+//	live memory + recently started work × its maximum cost ≤ 72% of the memory limit
 //
-// Go knows what is alive after each garbage collection, whoever holds it: configuration, idle tunnels, requests. What is free then is divided
-// among the kinds of work that may begin until the next collection, or until half of that has begun. So nearly all work begins with one comparison.
+// After each garbage collection, the runtime reports all live memory, whether
+// it belongs to the configuration, idle tunnels or requests. The Monitor
+// converts the remaining headroom into an allowance for each kind of work. The
+// allowance is recomputed after the next collection, or when half of it has
+// been used. Admitting work therefore usually costs a single comparison.
 //
-// When there is no memory left, the monitor first collects garbage. If that does not help, [FairShare] ends a tunnel of the client that has most, or the new
-// request is refused. [GC] gives memory back to the system after the start and when many tunnels have gone idle.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// When no headroom is left, the Monitor first forces a garbage collection. If
+// that does not help, [FairShare] resets a tunnel of the busiest client, or the
+// new work is rejected. A [Reclaimer] returns memory to the operating system
+// after startup and when many tunnels have gone idle.
 package memory
 
 import (
@@ -24,69 +28,88 @@ import (
 	"time"
 )
 
-// Options of a Monitor.
+// Options configures a [Monitor].
 type Options struct {
-	// Limit is the memory limit in bytes; 0: there is none. With one, the monitor sets the garbage collector's (debug.SetMemoryLimit), too.
+	// Limit is the memory limit in bytes, or 0 for no limit. If it is set, the
+	// Monitor also sets the garbage collector's limit with
+	// debug.SetMemoryLimit.
 	Limit int64
-	// Divide is told how much work of all kinds is under way. It returns up to which number it need not be told again; usual means that it need not
-	// be told of less either. nil: nobody is.
+	// OnWorkChange, if non-nil, is called with the total amount of in-flight
+	// work of all kinds. It need not be called again until the total exceeds
+	// upTo. If usual is true, it need not be called when the total falls
+	// either.
 	OnWorkChange func(work int64) (upTo int64, usual bool)
-	// Share ends the work of some clients for that of others; nil: nobody's is ended.
+	// FairShare resets tunnels of the busiest clients when memory is exhausted.
+	// If it is nil, no tunnels are reset.
 	FairShare *FairShare
 }
 
-// Limit is the memory limit of the process in bytes, 0 if it has none.
+// Limit returns the Go runtime's memory limit in bytes, or 0 if none is set.
 func Limit() int64 {
-	const more = 1 << 50 // than any machine has: Go's way to say that there is no limit
+	// Go represents "no limit" as a value larger than any machine's memory.
+	const more = 1 << 50
 	if limit := debug.SetMemoryLimit(-1); limit < more {
 		return limit
 	}
 	return 0
 }
 
-// Monitor watches the memory of the process. It is safe for concurrent use.
+// A Monitor tracks the memory use of the process and decides whether new work
+// may start. It is safe for concurrent use.
 type Monitor struct {
 	opts         Options
-	maxLiveBytes int64 // bytes that may be alive
+	maxLiveBytes int64 // liveFraction of the limit
 
 	mu              sync.Mutex
 	kinds           []*WorkKind
 	samples         []metrics.Sample
 	lastGCAt        time.Time
-	lastGCDuration  time.Duration // the last collection that was asked for here
-	collecting      bool          // with a collection
+	lastGCDuration  time.Duration // of the last forced collection
+	collecting      bool          // a forced collection is running
 	shedding        bool
-	notifyScheduled bool // Divide will be told in a moment whether the work has become less
+	notifyScheduled bool // OnWorkChange will be called again soon
 
-	gcLimit   atomic.Int64 // the limit of the garbage collector
-	gcLimitMu sync.Mutex   // held while it is told
+	gcLimit   atomic.Int64 // the garbage collector's memory limit
+	gcLimitMu sync.Mutex   // held while gcLimit is applied
 	closed    atomic.Bool
 }
 
 const (
-	// collectorPart is the part of the limit that the garbage collector keeps to. The rest is for what the runtime does not count, or learns of late.
+	// gcLimitFraction is the fraction of the memory limit that is set as the
+	// garbage collector's limit. The rest is for memory that the runtime does
+	// not count, or counts late.
 	gcLimitFraction = 0.84
-	// alivePart is the part that may be alive. With less room for garbage, the collector would never rest. When more is alive all the same, the
-	// collector gets all of the limit.
+	// liveFraction is the fraction of the memory limit that may be live. With
+	// less room for garbage, the collector would run continuously. If more
+	// memory is live anyway, the collector's limit is raised to the full memory
+	// limit.
 	liveFraction = 0.72
-	// always is the memory for each piece of work up to whose number nobody is refused or ended, whatever else takes memory.
+	// guaranteedWorkBytes determines the minimum concurrency. Up to Limit /
+	// guaranteedWorkBytes units of work are never rejected or shed, regardless
+	// of other memory use.
 	guaranteedWorkBytes = 96 << 10
 )
 
-// Kind is one of several kinds of work. A nil *Kind has room for any amount.
+// A WorkKind controls the admission of one kind of work, such as HTTP requests
+// or TCP sessions. A nil *WorkKind admits everything.
 type WorkKind struct {
 	monitor      *Monitor
 	inFlight     *atomic.Int64
 	bytesPerUnit int64
-	// before and recently are how much was under way, one grownUp apart; turned is when recently was.
+	// olderSample and newerSample are values of inFlight taken at least
+	// rampUpTime apart. sampledAt is the time of newerSample.
 	olderSample, newerSample int64
 	sampledAt                time.Time
-	maxInFlight              atomic.Int64 // how much may be under way as far as memory goes
-	remeasureAt              int64        // to free: there memory is measured again. The monitor's lock guards it
-	fastPathLimit            atomic.Int64 // up to this number there is nothing to decide, nor to tell Options.Divide
+	maxInFlight              atomic.Int64 // the most that fits in memory
+	// remeasureAt is the in-flight count, halfway to maxInFlight, at which
+	// memory is measured again. It is guarded by the Monitor's lock.
+	remeasureAt int64
+	// fastPathLimit is the in-flight count up to which work is admitted without
+	// measuring memory or calling Options.OnWorkChange.
+	fastPathLimit atomic.Int64
 }
 
-// NewMonitor makes a Monitor.
+// NewMonitor returns a Monitor with the given options.
 func NewMonitor(o Options) *Monitor {
 	m := &Monitor{opts: o, maxLiveBytes: int64(float64(o.Limit) * liveFraction), samples: []metrics.Sample{
 		{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/stacks:bytes"},
@@ -100,8 +123,9 @@ func NewMonitor(o Options) *Monitor {
 	return m
 }
 
-// SetLimit changes Options.Limit, as when a container is resized. The garbage collector keeps to the new one from now on, and what is under way goes on as
-// far as there is room.
+// SetLimit changes [Options.Limit], for example when the container is resized.
+// The garbage collector uses the new limit from now on. In-flight work
+// continues as far as it fits.
 func (m *Monitor) SetLimit(limit int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -109,7 +133,8 @@ func (m *Monitor) SetLimit(limit int64) {
 	m.measureLocked()
 }
 
-// Kind adds a kind of work, of which one takes at most cost bytes. under is how much is under way; its owner counts.
+// AddWorkKind registers a kind of work of which each unit uses at most cost
+// bytes. inFlight is the number of units in flight, which the caller maintains.
 func (m *Monitor) AddWorkKind(cost int64, inFlight *atomic.Int64) *WorkKind {
 	k := &WorkKind{monitor: m, inFlight: inFlight, bytesPerUnit: cost, remeasureAt: math.MaxInt64}
 	k.maxInFlight.Store(math.MaxInt64)
@@ -120,13 +145,14 @@ func (m *Monitor) AddWorkKind(cost int64, inFlight *atomic.Int64) *WorkKind {
 	return k
 }
 
-// Watch measures after each garbage collection until Close.
+// Watch makes the Monitor measure memory after each garbage collection, until
+// Close is called.
 func (m *Monitor) Watch() {
 	if m.closed.Load() {
 		return
 	}
 	runtime.AddCleanup(new([16]byte), func(m *Monitor) {
-		if m.mu.TryLock() { // else somebody measures just now
+		if m.mu.TryLock() { // else another goroutine is measuring
 			m.measureLocked()
 			m.mu.Unlock()
 		}
@@ -134,16 +160,19 @@ func (m *Monitor) Watch() {
 	}, m)
 }
 
-// Close ends Watch with the next collection.
+// Close stops the measurements started by [Monitor.Watch], as of the next
+// garbage collection.
 func (m *Monitor) Close() { m.closed.Store(true) }
 
-// measure is called with the lock held.
+// measureLocked reads the amount of live memory, recomputes the allowance of
+// each kind of work, and sheds load if too much is live. The caller must hold
+// m.mu.
 func (m *Monitor) measureLocked() {
 	if m.opts.Limit > 0 {
 		metrics.Read(m.samples)
 		live, rampingUp, work := int64(0), int64(0), int64(0)
 		for _, s := range m.samples {
-			live += int64(s.Value.Uint64()) //nolint:gosec // memory
+			live += int64(s.Value.Uint64()) // a memory size fits in int64
 		}
 		for _, k := range m.kinds {
 			inFlight := k.inFlight.Load()
@@ -165,14 +194,19 @@ func (m *Monitor) measureLocked() {
 	m.notifyWorkLocked()
 }
 
-// worthALook is for how much more work there has to be room, for memory to be measured again when half of it has begun. Stacks grow without a collection: those of
-// 2,000 new tunnels take a third of what a small pod has.
+// minRemeasureHeadroom is the smallest allowance, in units of work, for which
+// memory is measured again when half of it has been used. Remeasuring is
+// necessary because stacks grow without triggering a collection. The stacks of
+// 2,000 new tunnels use a third of a small pod's memory.
 const minRemeasureHeadroom = 64
 
-// grownUp is how long work may take to reach its size: until then it counts in full beside what is alive of it.
+// rampUpTime is how long new work may take to reach its full memory use. Until
+// then, its maximum cost is counted in addition to the measured live memory.
 const rampUpTime = time.Second
 
-// young is how much of the work under way has begun a moment ago. It is called with the lock held.
+// recentlyStarted estimates how many of the inFlight units started so recently
+// that they may not have reached their full memory use. The caller must hold
+// the Monitor's lock.
 func (k *WorkKind) recentlyStarted(inFlight int64) int64 {
 	if now := time.Now(); now.Sub(k.sampledAt) >= rampUpTime {
 		k.olderSample, k.newerSample, k.sampledAt = k.newerSample, inFlight, now
@@ -180,14 +214,15 @@ func (k *WorkKind) recentlyStarted(inFlight int64) int64 {
 	return max(inFlight-k.olderSample, 0)
 }
 
-// limitHeap tells the collector what it has to keep to.
+// updateGCLimit sets the garbage collector's memory limit according to live,
+// the number of live bytes.
 func (m *Monitor) updateGCLimit(live int64) {
 	limit := int64(gcLimitFraction * float64(m.opts.Limit))
 	if live > m.maxLiveBytes {
 		limit = m.opts.Limit
 	}
 	if m.gcLimit.Swap(limit) != limit {
-		go func() { // it waits for the end of a collection
+		go func() { // SetMemoryLimit waits for a running GC
 			m.gcLimitMu.Lock()
 			defer m.gcLimitMu.Unlock()
 			debug.SetMemoryLimit(m.gcLimit.Load())
@@ -195,9 +230,13 @@ func (m *Monitor) updateGCLimit(live int64) {
 	}
 }
 
-// shed ends work when what has begun has taken more than was expected. It is called with the lock held.
+// shedLocked starts resetting tunnels because live memory exceeds the maximum
+// by over bytes. work is the total amount of in-flight work. The caller must
+// hold m.mu.
 func (m *Monitor) shedLocked(over, work int64) {
-	n := min(over/m.kinds[0].bytesPerUnit+1, work/20, work-m.opts.Limit/guaranteedWorkBytes) // no more than a part at a time: memory that is free shows later
+	// Shed only a fraction at a time, because freed memory shows up only in a
+	// later measurement.
+	n := min(over/m.kinds[0].bytesPerUnit+1, work/20, work-m.opts.Limit/guaranteedWorkBytes)
 	if n <= 0 || m.shedding || m.opts.FairShare == nil {
 		return
 	}
@@ -210,10 +249,12 @@ func (m *Monitor) shedLocked(over, work int64) {
 	}()
 }
 
-// divideAgain is how soon Divide is told that there is less work.
+// workRecheckInterval is how often Options.OnWorkChange is called while it
+// needs to learn that the amount of work has fallen.
 const workRecheckInterval = time.Second
 
-// divide is called with the lock held.
+// notifyWorkLocked calls Options.OnWorkChange with the total in-flight work,
+// and updates the fast path limit of each kind. The caller must hold m.mu.
 func (m *Monitor) notifyWorkLocked() {
 	work := int64(0)
 	for _, k := range m.kinds {
@@ -234,19 +275,24 @@ func (m *Monitor) notifyWorkLocked() {
 	}
 }
 
-// Enter tells whether work may go on that has just begun for a client; n is how much of its kind is under way with it.
+// Admit reports whether a unit of work that has just started may proceed. n is
+// the in-flight count of this kind, including the new unit. client is the
+// remote address of the connection that the work arrived on.
 func (k *WorkKind) Admit(n int64, client netip.AddrPort) bool {
 	return k == nil || n <= k.fastPathLimit.Load() || k.admitSlow(client)
 }
 
-// pauseShare times as long as a collection has taken passes before the next one that is asked for here.
+// forcedGCDelayFactor sets the minimum time between forced collections, as a
+// multiple of the duration of the last one.
 const forcedGCDelayFactor = 20
 
-// enter has one caller collect garbage. The others do not wait for it: meanwhile they would take more memory than it finds.
+// admitSlow is the slow path of Admit. If memory is exhausted, one caller
+// forces a garbage collection. Concurrent callers do not wait for it, because
+// they would accumulate more memory than it frees.
 func (k *WorkKind) admitSlow(client netip.AddrPort) bool {
 	m := k.monitor
 	if k.fitsInMemory() {
-		if m.mu.TryLock() { // else somebody does it just now
+		if m.mu.TryLock() { // else another goroutine is doing this
 			if k.inFlight.Load() > k.remeasureAt {
 				m.measureLocked()
 			} else {
@@ -259,10 +305,13 @@ func (k *WorkKind) admitSlow(client netip.AddrPort) bool {
 	return m.tryForceGC() && k.fitsInMemory() || m.opts.FairShare != nil && m.opts.FairShare.EvictFor(client)
 }
 
-// fits tells whether there is memory for what is under way.
+// fitsInMemory reports whether the in-flight work of this kind is within its
+// allowance.
 func (k *WorkKind) fitsInMemory() bool { return k.inFlight.Load() <= k.maxInFlight.Load() }
 
-// collect looks for garbage, unless somebody does, or has just done so.
+// tryForceGC runs a garbage collection, measures memory again, and returns
+// true. It returns false without collecting if the Monitor is busy or has
+// forced a collection recently.
 func (m *Monitor) tryForceGC() bool {
 	began := time.Now()
 	if !m.mu.TryLock() {

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// tunnels are those of a connection, in each of which something goes on.
+// fakeTunnels simulates a connection with this number of busy tunnels.
 type fakeTunnels int
 
 func (t *fakeTunnels) BusyStreams() (all, stalled int) { return int(*t), 0 }
@@ -21,7 +21,9 @@ func (t *fakeTunnels) ShedStream() bool {
 
 var testClientAddr = netip.MustParseAddrPort("10.0.0.1:1234")
 
-// As much work begins as there is memory for, and a little in any case. Beyond that, a client gets in for whom another's work is ended.
+// TestAdmissionFollowsMemoryLimit verifies that work is admitted while it fits
+// in memory, and that a minimum is always admitted. Beyond that, work is
+// admitted only if another client's tunnel is evicted for it.
 func TestAdmissionFollowsMemoryLimit(t *testing.T) {
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(-1))
 	const limit = 512 << 20
@@ -29,7 +31,7 @@ func TestAdmissionFollowsMemoryLimit(t *testing.T) {
 	r := NewMonitor(Options{Limit: limit, FairShare: NewFairShare(func() []Connection {
 		return []Connection{{Client: "another", Remote: netip.MustParseAddrPort("10.0.0.2:1234"), Tunnels: &others}}
 	})})
-	r.collecting = true // with looking for garbage, of which there is none
+	r.collecting = true // disable forced collections
 	var inFlight atomic.Int64
 	k := r.AddWorkKind(32<<10, &inFlight)
 	begin := func() (n int64) {
@@ -46,7 +48,7 @@ func TestAdmissionFollowsMemoryLimit(t *testing.T) {
 	if n := begin(); n < most*8/10 || n > most {
 		t.Errorf("%d of 32 KiB each may begin in an empty process; wanted some %d", n, most)
 	}
-	held := make([]byte, limit) // configuration, for instance
+	held := make([]byte, limit) // stands in for configuration
 	inFlight.Store(0)
 	runtime.GC()
 	r.mu.Lock()
@@ -55,7 +57,7 @@ func TestAdmissionFollowsMemoryLimit(t *testing.T) {
 	if n := begin(); n != limit/guaranteedWorkBytes {
 		t.Errorf("%d may begin when there is no memory; wanted %d", n, limit/guaranteedWorkBytes)
 	}
-	r.SetLimit(2 * limit) // the pod has been resized
+	r.SetLimit(2 * limit) // simulate resizing the pod
 	inFlight.Store(0)
 	if n := begin(); n < 2*limit/guaranteedWorkBytes {
 		t.Errorf("%d may begin after there has come memory", n)
@@ -70,7 +72,8 @@ func TestAdmissionFollowsMemoryLimit(t *testing.T) {
 	}
 }
 
-// Without a limit, the number only matters to those who divide something by it.
+// TestNoLimitAdmitsAllWork verifies that without a memory limit all work is
+// admitted, and that the total is still reported to OnWorkChange.
 func TestNoLimitAdmitsAllWork(t *testing.T) {
 	var reported []int64
 	r := NewMonitor(Options{OnWorkChange: func(work int64) (int64, bool) {
@@ -91,7 +94,8 @@ func TestNoLimitAdmitsAllWork(t *testing.T) {
 			t.Fatal("refused")
 		}
 	}
-	r.mu.Lock() // The monitor's timer calls Divide again, with this lock held.
+	// The monitor's timer calls OnWorkChange again with this lock held.
+	r.mu.Lock()
 	if len(reported) != 3 || reported[2] != 16 {
 		t.Errorf("told of %v", reported)
 	}

@@ -9,19 +9,21 @@ import (
 	"testing"
 )
 
-// Tunnels that have opened since the last collection leave less room for requests.
+// TestStacksCountBeforeTheNextCollection verifies that the stacks of tunnels
+// opened since the last collection reduce the allowance for requests.
 func TestStacksCountBeforeTheNextCollection(t *testing.T) {
 	const limit, cost, tunnels = 512 << 20, 32 << 10, 2000
 	defer debug.SetGCPercent(debug.SetGCPercent(-1))
 	runtime.GC()
 	var inFlight atomic.Int64
 	m := NewMonitor(Options{Limit: limit})
-	m.gcLimit.Store(int64(gcLimitFraction * float64(m.opts.Limit))) // so that the test's own collector is told nothing
+	// Keep the test's GC limit unchanged.
+	m.gcLimit.Store(int64(gcLimitFraction * float64(m.opts.Limit)))
 	k := m.AddWorkKind(cost, &inFlight)
 	before := k.maxInFlight.Load()
 
 	var open, closed sync.WaitGroup
-	t.Cleanup(func() { closed.Wait(); runtime.GC() }) // other tests want an empty process
+	t.Cleanup(func() { closed.Wait(); runtime.GC() }) // other tests need the memory freed
 	open.Add(tunnels)
 	for range tunnels {
 		closed.Go(func() { waitWithDeepStack(16, func() { open.Done(); <-t.Context().Done() }) })
@@ -37,7 +39,7 @@ func TestStacksCountBeforeTheNextCollection(t *testing.T) {
 	}
 }
 
-// hold waits with so many KiB on its stack.
+// waitWithDeepStack calls wait with about kib KiB of stack in use.
 func waitWithDeepStack(kib int, wait func()) byte {
 	var frame [1 << 10]byte
 	if frame[kib] = 1; kib > 0 {

@@ -6,31 +6,37 @@ import (
 	"sync"
 )
 
-// Piece is some bytes on their way from one connection to another: a [Block] as it was received, or a copy in a lent buffer. Its owner sends it or
-// frees it, once.
+// A Chunk holds bytes in transit from one connection to another, either in the
+// [Block] that received them or in a pooled buffer. Its owner must call Send or
+// Free exactly once.
 type Chunk struct {
-	// Bytes are what is sent. Filters may put others in their place.
+	// Bytes is the data to send. Filters may replace it.
 	Bytes []byte
 
 	block Block
 	buf   *[]byte
 }
 
-// Lent buffers: a small one takes the body of most answers, a middling one what came with the head of a long body that is handed on in blocks,
-// and a large one two TLS records while much is moving.
+// The sizes of pooled buffers. A small buffer holds most response bodies. A
+// medium buffer holds the bytes that arrive with the headers of a large body
+// whose remainder is forwarded in blocks. A large buffer holds two TLS records
+// during a bulk transfer.
 const (
 	SmallChunkSize  = 2 << 10
 	MediumChunkSize = 8 << 10
 	LargeChunkSize  = 32 << 10
 )
 
-// The pools may be shared by all connections; they hold memory, no state.
+// chunkPools has one buffer pool for each size in chunkSizes. All connections
+// share the pools, which hold only memory and no state.
 var (
 	chunkSizes = [...]int{SmallChunkSize, MediumChunkSize, LargeChunkSize}
 	chunkPools [len(chunkSizes)]sync.Pool
 )
 
-// ReadPiece reads once, into a buffer for size bytes, as far as there are buffers of that size. With an error there is a piece, too.
+// ReadChunk calls read once with the smallest pooled buffer that holds size
+// bytes, or with the largest buffer if none does. It returns a Chunk even if
+// read fails.
 func ReadChunk(read func([]byte) (int, error), size int) (Chunk, error) {
 	i, _ := slices.BinarySearch(chunkSizes[:], size)
 	i = min(i, len(chunkSizes)-1)
@@ -42,7 +48,9 @@ func ReadChunk(read func([]byte) (int, error), size int) (Chunk, error) {
 	return Chunk{Bytes: (*buf)[:n], buf: buf}, err
 }
 
-// TakeBlock waits for a block of limit bytes at most; from may be nil. false: Read has to be used, be it for its error.
+// ReadBlockChunk waits for a block of at most limit bytes and returns it as a
+// Chunk. It returns false if from is nil, has no block or fails. The caller
+// must then use Read, which also reports the error.
 func ReadBlockChunk(from BlockReader, limit int64) (Chunk, bool) {
 	if from != nil {
 		if b, err := from.ReadBlock(limit); err == nil && b != nil {
@@ -52,7 +60,7 @@ func ReadBlockChunk(from BlockReader, limit int64) (Chunk, bool) {
 	return Chunk{}, false
 }
 
-// Send writes p, if there is anything in it, and frees it.
+// Send writes the bytes of p, if any, and frees p.
 func (p Chunk) Send(to io.Writer) (err error) {
 	if p.block != nil && SameSlice(p.Bytes, p.block.Bytes()) {
 		return WriteBlock(to, p.block)
@@ -64,7 +72,7 @@ func (p Chunk) Send(to io.Writer) (err error) {
 	return err
 }
 
-// Free gives the memory of p back.
+// Free releases the memory of p.
 func (p Chunk) Free() {
 	if p.block != nil {
 		p.block.Free()
@@ -73,5 +81,6 @@ func (p Chunk) Free() {
 	}
 }
 
-// Same tells whether a filter has left bytes where they were.
+// SameSlice reports whether a and b have the same length and start at the same
+// address. Callers use it to detect whether a filter replaced a chunk.
 func SameSlice(a, b []byte) bool { return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0]) }

@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// oneBlock is a connection that has one block, and counts how often that is freed.
+// A singleBlockReader is a BlockReader that returns itself as its only block,
+// and counts the calls to Free.
 type singleBlockReader struct {
 	data      []byte
 	freeCount int
@@ -17,7 +18,8 @@ func (b *singleBlockReader) ReadBlock(int64) (Block, error) { return b, nil }
 func (b *singleBlockReader) Bytes() []byte                  { return b.data }
 func (b *singleBlockReader) Free()                          { b.freeCount++ }
 
-// takesBlocks notes what it gets, blocks in brackets.
+// A recordingBlockWriter records all written data, and puts brackets around the
+// data that arrives as a block.
 type recordingBlockWriter struct{ bytes.Buffer }
 
 func (w *recordingBlockWriter) WriteBlock(b Block) error {
@@ -26,7 +28,9 @@ func (w *recordingBlockWriter) WriteBlock(b Block) error {
 	return nil
 }
 
-// A block goes on as a block unless a filter has put other bytes in its place, and is freed once either way.
+// TestChunkForwardsBlockWithoutCopy verifies that a block is forwarded as a
+// block unless a filter has replaced its bytes, and that it is freed exactly
+// once in both cases.
 func TestChunkForwardsBlockWithoutCopy(t *testing.T) {
 	for want, filter := range map[string]func([]byte) []byte{
 		"[body]": func(p []byte) []byte { return p },
@@ -46,7 +50,8 @@ func TestChunkForwardsBlockWithoutCopy(t *testing.T) {
 	}
 }
 
-// A piece is read into the smallest buffer that is enough, and costs no allocation.
+// TestReadChunkUsesPooledBuffer verifies that ReadChunk picks the smallest
+// sufficient buffer and does not allocate.
 func TestReadChunkUsesPooledBuffer(t *testing.T) {
 	text := strings.Repeat("x", 2*LargeChunkSize)
 	for size, want := range map[int]int{

@@ -2,65 +2,85 @@ package message
 
 import "io"
 
-// Conn is a stream of bytes below a codec: a tunnel, a TCP or TLS connection, or one inside another.
+// A Conn is the byte stream underneath a codec: a tunnel, a TCP or TLS
+// connection, or one of these inside another.
 //
-// One goroutine may read while another writes. Close and Reset may be called from any goroutine.
+// One goroutine may read while another writes. Close and Reset may be called
+// from any goroutine.
 type Conn interface {
 	io.Reader
 	io.Writer
 
-	// CloseWrite ends this side's bytes; the peer's still come (TCP half-close, END_STREAM, TLS close_notify).
+	// CloseWrite closes the sending direction with a TCP half-close, END_STREAM
+	// or TLS close_notify. The peer can still send.
 	CloseWrite() error
 
-	// Close ends both directions in order: what was written is still delivered.
+	// Close closes both directions gracefully. Data that was already written is
+	// still delivered.
 	Close() error
 
-	// Reset ends both directions at once and lets the peer see that it was no orderly end (RST_STREAM, TCP RST).
+	// Reset aborts both directions immediately with RST_STREAM or a TCP RST, so
+	// that the peer can distinguish the abort from a graceful close.
 	Reset(code ResetCode)
 
-	// OnReset names the function that is called, once, when the peer gives the connection up in both directions; see
-	// [Stream.OnReset]. A transport that learns of it only by reading never calls it.
+	// OnReset registers f to be called once when the peer aborts the
+	// connection; see [Stream.OnReset]. A transport that detects an abort only
+	// by reading never calls f.
 	OnReset(f func(*ResetError))
 }
 
-// ReadStopper is a Conn or a Stream that can end the peer's direction alone.
+// A ReadStopper is a [Conn] or [Stream] that can stop reading while it
+// continues to write.
 type ReadStopper interface {
-	// StopReading makes Read fail from now on, also one that waits, and throws away what the peer sends. This side can still write. false: that
-	// is not possible here, and nothing has changed. It may be called from any goroutine.
+	// StopReading makes pending and future Read calls fail, and discards
+	// further data from the peer. Writing is not affected. It returns false and
+	// changes nothing if the transport does not support this. It may be called
+	// from any goroutine.
 	StopReading() bool
 }
 
-// Block is a run of body bytes in memory of its own. It goes from one connection to the other as it is, where a Read and a Write would
-// copy it twice: a long body's bytes have left the processor's cache between the two, so copies are what it costs most.
+// A Block is a buffer of body bytes that passes from one connection to another
+// without being copied. A Read followed by a Write would copy the bytes twice.
+// Those copies are the main cost of a large body, because the bytes have left
+// the CPU cache in between.
 //
-// It has one owner at a time, who hands it on (WriteBlock) or gives it back (Free), and does not look at it afterwards.
+// A Block has one owner at a time. The owner either passes it to WriteBlock or
+// calls Free, and must not use it afterwards.
 type Block interface {
 	Bytes() []byte
 	Free()
 }
 
-// BlockReader is a Conn or a Stream that can give the bytes that it received as they lie in memory.
+// A BlockReader is a [Conn] or [Stream] that can return received bytes without
+// copying them.
 type BlockReader interface {
-	// ReadBlock waits like Read and gives the first bytes that came, limit at most. nil without an error: Read has to be used
-	// for the bytes that come next; it will not wait longer than ReadBlock would.
+	// ReadBlock blocks like Read and returns the next received bytes, at most
+	// limit of them. If it returns a nil Block and a nil error, the caller must
+	// use Read for the next bytes. That Read blocks no longer than ReadBlock
+	// would have.
 	ReadBlock(limit int64) (Block, error)
 }
 
-// BlockWriter is a Conn or a Stream that takes a block without copying it.
+// A BlockWriter is a [Conn] or [Stream] that accepts a [Block] without copying
+// it.
 type BlockWriter interface {
-	// WriteBlock is Write of the block's bytes. The block belongs to the callee from now on, also if that fails.
+	// WriteBlock is like Write for the bytes of b. It takes ownership of b,
+	// even if it fails.
 	WriteBlock(b Block) error
 }
 
-// FramedWriter is a Conn that writes a part of a body together with what frames it, such as the size of a chunk and its line end. Where the connection has frames
-// of its own, all of that is one of them, if it fits.
+// A FramedWriter is a [Conn] that can write part of a body together with its
+// framing, such as a chunk-size line and the trailing CRLF. If the connection
+// itself uses frames, everything is sent in one frame when it fits.
 type FramedWriter interface {
-	// WriteFramed is Write of before, p and after, of which any may be empty. p may be the bytes of b, which belongs to the callee from now on, also
-	// if that fails; nil: it is not.
+	// WriteFramed writes before, p and after, any of which may be empty. If b
+	// is not nil, p holds the bytes of b, and WriteFramed takes ownership of b,
+	// even if it fails.
 	WriteFramed(before, p []byte, b Block, after []byte) error
 }
 
-// WriteBlock writes b to a Conn or a Stream, without a copy if that is a BlockWriter.
+// WriteBlock writes b to w and takes ownership of b. The bytes are not copied
+// if w is a [BlockWriter].
 func WriteBlock(w interface{ Write(p []byte) (int, error) }, b Block) error {
 	if bw, ok := w.(BlockWriter); ok {
 		return bw.WriteBlock(b)

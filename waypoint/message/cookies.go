@@ -6,7 +6,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
-// Cookie returns the first value of a cookie, without quotes around it. more: there is another one.
+// Cookie returns the first value of the named cookie, without surrounding
+// quotes. more reports whether the cookie has further values, and ok whether it
+// is present.
 func (h *Head) Cookie(name string) (value string, more, ok bool) {
 	for i := range h.Fields.Len() {
 		f := h.Fields.At(i)
@@ -33,7 +35,8 @@ func (h *Head) Cookie(name string) (value string, more, ok bool) {
 	return value, false, ok
 }
 
-// DelCookie removes all values of a cookie, and leaves the others as the client wrote them.
+// DelCookie removes all values of the named cookie. Other cookies keep the form
+// in which the client sent them.
 func (h *Head) DelCookie(name string) {
 	for i := range h.Fields.Len() {
 		f := h.Fields.At(i)

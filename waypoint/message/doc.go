@@ -1,26 +1,31 @@
-// Package message is what HTTP/1.1 and HTTP/2 have in common: a head, a body that streams, perhaps trailers, and a way to
-// give up. The life of a request (package exchange) is written against [Stream] only, on both of its sides, so that a request
-// that comes in as HTTP/2 and leaves as HTTP/1.1, or the other way round, is no case of its own.
+// Package message defines the types that HTTP/1.1 and HTTP/2 have in common:
+// headers, a streamed body, optional trailers and stream resets. Package
+// exchange uses only [Stream], both downstream and upstream. A request that
+// arrives as HTTP/2 and leaves as HTTP/1.1, or the reverse, therefore needs no
+// special handling.
 //
-// A Stream is one exchange as one peer sees it:
+// A Stream is one request and its response on one connection:
 //
-//	               downstream (server) side          upstream (client) side
-//	ReadHead       the request                       a response; informational ones first
-//	Read, Trailer  the request's body, trailers      the response's body, trailers
-//	WriteHead      a response                        the request
-//	Write, …       the response's body, trailers     the request's body, trailers
+//	               downstream (server) side    upstream (client) side
+//	ReadHead       request headers             response headers, 1xx first
+//	Read, Trailer  request body and trailers   response body and trailers
+//	WriteHead      response headers            request headers
+//	Write, ...     response body and trailers  request body and trailers
 //
-// Concurrency: one goroutine may read while another writes, so bodies stream both ways at once (gRPC). Reset and OnReset may
-// be called from any goroutine. Everything else: one reader, one writer.
+// One goroutine may read while another writes, so that bodies can stream in
+// both directions, as gRPC requires. Reset and OnReset may be called from any
+// goroutine. All other methods allow one reader and one writer.
 //
-// What the codecs promise to the exchange, so that it need not know them:
+// Every codec provides the following guarantees:
 //
-//   - Framing is consumed. Connection, Keep-Alive, Proxy-Connection, Transfer-Encoding and what Connection nominates never
-//     show up in a head that was read, and are never taken from a head that is written. Content-Length stays, checked.
-//   - An ambiguous message is an error ([Malformed]), never a guess.
-//   - Upgrade: a request head with Upgrade set asks for another protocol; after a 101 (or a 2xx to CONNECT) Read and Write
-//     carry raw bytes, and CloseWrite closes one direction.
+//   - The codec handles framing. Connection, Keep-Alive, Proxy-Connection,
+//     Transfer-Encoding and the headers that Connection lists are removed from
+//     a [Head] that is read, and ignored in a Head that is written.
+//     Content-Length is validated and kept.
+//   - An ambiguous message results in a [MalformedError]. The codec never
+//     guesses.
+//   - A request with Head.Upgrade set requests another protocol. After a 101
+//     response, or a 2xx response to CONNECT, Read and Write carry raw bytes
+//     and CloseWrite closes one direction.
 //   - A body is never buffered beyond the codec's window.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package message

@@ -2,13 +2,15 @@ package message
 
 import "strings"
 
-// IsGRPC tells whether a content-type is that of gRPC, and not of gRPC-Web.
+// IsGRPC reports whether contentType denotes gRPC. It returns false for
+// gRPC-Web.
 func IsGRPC(contentType string) bool {
 	rest, ok := strings.CutPrefix(contentType, "application/grpc")
 	return ok && (rest == "" || rest[0] == '+' || rest[0] == ';')
 }
 
-// GRPCStatus is the grpc-status of an answer that has none, by its HTTP status. The mapping is Envoy's.
+// GRPCStatusFromHTTP returns the grpc-status for a response that has only an
+// HTTP status. It uses the same mapping as Envoy.
 func GRPCStatusFromHTTP(status int) int {
 	switch status {
 	case 400:
@@ -26,7 +28,8 @@ func GRPCStatusFromHTTP(status int) int {
 	}
 }
 
-// GRPCMessage is text as grpc-message has it: printable ASCII save "%" as it is, other bytes as %XX.
+// EncodeGRPCMessage percent-encodes text for the grpc-message header. Printable
+// ASCII characters other than "%" are left unchanged.
 func EncodeGRPCMessage[T string | []byte](text T) string {
 	const hex = "0123456789ABCDEF"
 	var b []byte

@@ -8,10 +8,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
-// Version is the protocol that a message travelled in.
+// Version is the HTTP version of a message.
 type Version uint8
 
-// The versions, as Envoy's %PROTOCOL% prints them.
+// The HTTP versions. Their String method matches Envoy's %PROTOCOL%.
 const (
 	HTTP10 Version = iota
 	HTTP11
@@ -29,38 +29,49 @@ func (v Version) String() string {
 	}
 }
 
-// Head is the head of a request (Method is set) or of a response (Status is set). What HTTP/2 sends as pseudo-headers, and
-// HTTP/1.1 in its first line and in Host, stands in fields of its own and not in Fields.
+// A Head holds the headers of a request (Method is set) or of a response
+// (Status is set). The HTTP/2 pseudo-headers, which HTTP/1.1 sends in the first
+// line and in Host, have dedicated struct fields and do not appear in Fields.
 type Head struct {
-	Method    string
-	Scheme    string // "http" or "https"; HTTP/1.1: of an absolute-form target, else ""
-	Authority string // Host or :authority, as sent (port included, case kept)
-	Path      string // with the query; "*" for OPTIONS *; "" only for CONNECT
-	Upgrade   string // the protocol that Upgrade or :protocol asks for; in a 101 response, the one granted; else ""
-	Status    int
+	Method string
+	// Scheme is "http" or "https". In HTTP/1.1 it is empty unless the request
+	// target is in absolute form.
+	Scheme string
+	// Authority is Host or :authority as sent, with its port and original case.
+	Authority string
+	// Path includes the query. It is "*" for OPTIONS *, and empty only for
+	// CONNECT.
+	Path string
+	// Upgrade is the protocol that the Upgrade header or :protocol requests, or
+	// the protocol that a 101 response selects. Otherwise it is empty.
+	Upgrade string
+	Status  int
 
-	// Connection is that header of an HTTP/1.1 request with Upgrade, for whoever looks at it; else "".
+	// Connection is the Connection header of an HTTP/1.1 upgrade request, so
+	// that filters and routes can match it. It is empty for all other messages.
 	Connection string
 
 	// Chunked reports that a response arrived with Transfer-Encoding: chunked.
-	// Extensions can see that, as in Envoy. It has no effect on how the response
-	// is framed downstream.
+	// Extensions can see that, as in Envoy. It has no effect on how the
+	// response is framed downstream.
 	Chunked bool
 
-	// Spelling is how the names of a head that came in HTTP/1.1 are to be written where it is sent on in HTTP/1.1; nil: in lower case.
+	// NameCasing is the letter case for header names when a message that
+	// arrived as HTTP/1.1 is forwarded as HTTP/1.1. If it is nil, names are
+	// written in lower case.
 	NameCasing *header.NameCasing
 
 	Fields header.Fields
 }
 
-// Reset empties h and keeps its memory for the next message.
+// Reset clears h and keeps its memory for the next message.
 func (h *Head) Reset() {
 	fields := h.Fields
 	fields.Reset()
 	*h = Head{Fields: fields}
 }
 
-// CopyFrom makes h a copy of src that shares only the strings.
+// CopyFrom makes h a copy of src. The copy shares no mutable memory with src.
 func (h *Head) CopyFrom(src *Head) {
 	fields := h.Fields
 	fields.CopyFrom(&src.Fields)
@@ -68,10 +79,14 @@ func (h *Head) CopyFrom(src *Head) {
 	h.Fields = fields
 }
 
-// Nth returns value i (from 0) of a field or of a pseudo-header (":method", ":path", ":authority", ":scheme", ":status" is
-// not among them). "host" is an alias of ":authority", as in Envoy. Where another protocol is asked for there are also "upgrade",
-// with its name, and over HTTP/1.1 "connection", so that a policy or a route can tell a WebSocket; Envoy keeps both headers then, and
-// drops them from all other requests.
+// Nth returns the i-th value (counting from 0) of the named header or
+// pseudo-header. The supported pseudo-headers are ":method", ":path",
+// ":authority", ":scheme" and ":protocol", but not ":status". As in Envoy,
+// "host" is an alias of ":authority".
+//
+// An upgrade request also has "upgrade" and, over HTTP/1.1, "connection", so
+// that a policy or a route can recognize a WebSocket. Envoy keeps both headers
+// for such requests and drops them from all others.
 func (h *Head) Nth(name string, i int) (string, bool) {
 	if v, isPseudo := h.pseudoHeader(name); isPseudo {
 		return v, v != "" && i == 0
@@ -79,7 +94,8 @@ func (h *Head) Nth(name string, i int) (string, bool) {
 	return h.Fields.Nth(name, i)
 }
 
-// Joined returns the values of all lines of a field, joined by commas, or a pseudo-header.
+// Joined returns all values of the named header joined by commas, or the value
+// of the named pseudo-header.
 func (h *Head) Joined(name string) (string, bool) {
 	if v, isPseudo := h.pseudoHeader(name); isPseudo {
 		return v, v != ""
@@ -87,7 +103,8 @@ func (h *Head) Joined(name string) (string, bool) {
 	return h.Fields.Joined(name)
 }
 
-// outside returns what a head has beside its fields; ours is false for any other name.
+// pseudoHeader returns the value of a header that is stored in a dedicated
+// field of h instead of in h.Fields. isPseudo is false for any other name.
 func (h *Head) pseudoHeader(name string) (v string, isPseudo bool) {
 	switch name {
 	case ":method":
@@ -106,59 +123,76 @@ func (h *Head) pseudoHeader(name string) (v string, isPseudo bool) {
 	return "", false
 }
 
-// Get returns the first value of a field or pseudo-header; see [Head.Nth].
+// Get returns the first value of the named header or pseudo-header; see
+// [Head.Nth].
 func (h *Head) Get(name string) (string, bool) { return h.Nth(name, 0) }
 
-// Informational tells whether a response head is a 1xx other than 101: another head follows.
+// IsInformational reports whether h is a 1xx response other than 101, which
+// means that more response headers follow.
 func (h *Head) IsInformational() bool {
 	return h.Status >= 100 && h.Status < 200 && h.Status != 101
 }
 
-// Stream is one exchange with one peer; see the package documentation for who reads and writes what.
+// A Stream is one request and its response on one connection. The package
+// documentation describes how its methods are used downstream and upstream.
 type Stream interface {
-	// ReadHead waits for the next head and fills h, which it resets first. end: neither body nor trailers follow.
-	// Errors: io.EOF (the peer left before a first byte: no exchange took place), *Malformed, *ResetError.
+	// ReadHead resets h, waits for the next headers and stores them in h. end
+	// is true if neither a body nor trailers follow.
+	//
+	// It returns io.EOF if the peer closed the connection before sending a
+	// byte. Other errors are a [*MalformedError] or a [*ResetError].
 	ReadHead(h *Head) (end bool, err error)
 
-	// Read takes body bytes; io.EOF at the end, after which Trailer is set. Taking bytes is what gives the sender credit.
+	// Read reads body bytes and returns their flow-control credit to the
+	// sender. It returns io.EOF at the end of the body, after which Trailer is
+	// valid.
 	Read(p []byte) (int, error)
 
-	// Buffered tells what Read would give without waiting, and whether the body's end is among it.
+	// Buffered returns the number of bytes that Read can return without
+	// blocking, and reports whether they are the rest of the body.
 	Buffered() (n int, complete bool)
 
-	// Trailer returns the trailers after Read returned io.EOF; nil if there were none.
+	// Trailer returns the trailers, or nil if there are none. It is valid after
+	// Read has returned io.EOF.
 	Trailer() *header.Fields
 
-	// WriteHead sends a head; end: no body follows. The head may wait in a buffer for the first Write, Flush or CloseWrite.
+	// WriteHead sends headers. If end is true, no body follows. The headers may
+	// stay buffered until the first call to Write, Flush or CloseWrite.
 	WriteHead(h *Head, end bool) error
 
-	// Write sends body bytes; it blocks while the peer or the connection takes no more. p may be reused afterwards.
+	// Write sends body bytes. It blocks while the peer or the connection
+	// accepts no more data. The caller may reuse p after Write returns.
 	Write(p []byte) (int, error)
 
-	// Flush sends what waits in a buffer.
+	// Flush sends any buffered data.
 	Flush() error
 
-	// CloseWrite ends the body, with trailers if trailer is not nil, and flushes.
+	// CloseWrite ends the body, sends trailer unless it is nil, and flushes.
 	CloseWrite(trailer *header.Fields) error
 
-	// Reset gives the exchange up in both directions. What comes after fails with *ResetError. Idempotent.
+	// Reset aborts the stream in both directions. Later calls to other methods
+	// fail with a [*ResetError]. Reset is idempotent.
 	Reset(code ResetCode)
 
-	// OnReset names the function that is called, once, when the peer or the connection gives the exchange up while it is
-	// not complete. It runs on the connection's reader and must not block. nil takes it back, and waits if it is running, so
-	// that what it uses can serve another exchange; f itself must not do that. If the exchange has been given up already, f
-	// is called at once.
+	// OnReset registers f to be called once if the peer or the connection
+	// aborts the stream before it is complete. f runs on the connection's
+	// reader goroutine and must not block. If the stream has already been
+	// aborted, f is called immediately.
+	//
+	// OnReset(nil) unregisters the callback and waits for a running call to
+	// return, so that the callback's state can be reused for another request. f
+	// itself must not call OnReset(nil).
 	OnReset(f func(*ResetError))
 
-	// Version is the protocol spoken on this side.
+	// Version returns the HTTP version that the stream uses.
 	Version() Version
 }
 
-// ResetCode says why an exchange is given up: an HTTP/2 error code (RFC 9113, 7). HTTP/1.1 has no codes: there a reset closes
-// the connection.
+// A ResetCode is the HTTP/2 error code (RFC 9113, 7) with which a stream is
+// aborted. HTTP/1.1 has no error codes, so a reset closes the connection.
 type ResetCode uint32
 
-// The codes of RFC 9113, 7.
+// The HTTP/2 error codes of RFC 9113, 7.
 const (
 	NoError            ResetCode = 0x0
 	ProtocolError      ResetCode = 0x1
@@ -176,14 +210,15 @@ const (
 	HTTP11Required     ResetCode = 0xd
 )
 
-// ResetError is an exchange that ended before it was complete.
+// A ResetError reports that a stream was aborted before it was complete.
 type ResetError struct {
 	Code ResetCode
-	// Remote: the peer reset it (HTTP/2 RST_STREAM). Not Remote and not Lost: this side did.
+	// Remote is true if the peer reset the stream with RST_STREAM. If neither
+	// Remote nor ConnLost is true, the stream was reset locally.
 	Remote bool
-	// Lost: the connection under it ended or broke.
+	// ConnLost is true if the underlying connection was closed or failed.
 	ConnLost bool
-	// Cause is the transport's error, if there was one.
+	// Cause is the transport's error, if any.
 	Cause error
 }
 
@@ -203,14 +238,17 @@ func (e *ResetError) Error() string {
 
 func (e *ResetError) Unwrap() error { return e.Cause }
 
-// Refused tells whether the peer did not look at the request at all (REFUSED_STREAM, or a stream above the last one of a
-// GOAWAY): it may be sent again whatever its method (RFC 9113, 8.7).
+// IsRefusedStream reports whether the peer did not process the request at all,
+// which it signals with REFUSED_STREAM or with a GOAWAY that has a lower last
+// stream ID. Such a request may be retried regardless of its method (RFC 9113,
+// 8.7).
 func (e *ResetError) IsRefusedStream() bool {
 	return e.Code == RefusedStream && (e.Remote || e.ConnLost)
 }
 
-// Malformed is a message that breaks its protocol's rules. Status is the answer that a server gives to such a request;
-// Details is Envoy's response code detail; Reason is for people.
+// A MalformedError describes a message that violates its protocol. Status is
+// the HTTP status with which a server responds to such a request. Details is
+// Envoy's response code detail, and Reason is a human-readable explanation.
 type MalformedError struct {
 	Status  int
 	Details string
@@ -219,7 +257,9 @@ type MalformedError struct {
 
 func (e *MalformedError) Error() string { return "malformed message: " + e.Reason }
 
-// HeadTooLong refuses a head, or trailers, of more bytes than a codec takes. codec is "http1" or "http2": so Envoy's response code details begin.
+// HeadersTooLarge returns the error for headers or trailers that exceed limit
+// bytes. codec is "http1" or "http2", the prefix of Envoy's response code
+// details.
 func HeadersTooLarge(codec string, limit int) *MalformedError {
 	size := strconv.Itoa(limit) + " bytes"
 	if limit%1024 == 0 {
@@ -228,14 +268,16 @@ func HeadersTooLarge(codec string, limit int) *MalformedError {
 	return &MalformedError{431, codec + ".headers_too_large", "the headers exceed " + size}
 }
 
-// TooManyFields refuses a head, or trailers, of more fields than a codec takes.
+// TooManyHeaders returns the error for a message with more than limit headers
+// or trailers. codec is "http1" or "http2".
 func TooManyHeaders(codec string, limit int) *MalformedError {
 	return &MalformedError{
 		431, codec + ".too_many_headers", "the message has more than " + strconv.Itoa(limit) + " headers",
 	}
 }
 
-// AsMalformed returns the *Malformed in err's chain, or nil.
+// AsMalformed returns the [*MalformedError] in err's chain, or nil if there is
+// none.
 func AsMalformed(err error) *MalformedError {
 	m, _ := errors.AsType[*MalformedError](err)
 	return m

@@ -39,7 +39,8 @@ func TestHeadReturnsPseudoHeaders(t *testing.T) {
 	}
 }
 
-// What may be sent again is what nobody looked at.
+// TestIsRefusedStream verifies that only a request that the peer did not
+// process is reported as safe to retry.
 func TestIsRefusedStream(t *testing.T) {
 	for want, e := range map[bool][]*ResetError{
 		true:  {{Code: RefusedStream, Remote: true}, {Code: RefusedStream, ConnLost: true}},

@@ -6,8 +6,12 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
-// Parameter returns the first value of a query parameter; more: there is another one. Names and values are taken as read gives them, which is [AsSent] or
-// [Decoded]: Envoy's routes compare what was sent, its filters what is decoded.
+// QueryParam returns the first value of the named query parameter. more reports
+// whether the parameter has further values, and ok whether it is present.
+//
+// Names and values pass through decode, which is [NoDecode] or [PercentDecode].
+// Envoy's routes compare the raw query, while its filters compare the decoded
+// query.
 func (h *Head) QueryParam(name string, decode func(string) string) (value string, more, ok bool) {
 	_, query, _ := strings.Cut(h.Path, "?")
 	for query != "" {
@@ -25,7 +29,8 @@ func (h *Head) QueryParam(name string, decode func(string) string) (value string
 	return value, false, ok
 }
 
-// DelParameter removes all values of a query parameter, and leaves the rest as the client wrote it.
+// DelQueryParam removes all values of the named query parameter. The rest of
+// the query keeps the form in which the client sent it.
 func (h *Head) DelQueryParam(name string) {
 	path, query, _ := strings.Cut(h.Path, "?")
 	out, separator := strings.Builder{}, byte('?')
@@ -40,10 +45,11 @@ func (h *Head) DelQueryParam(name string) {
 	h.Path = out.String()
 }
 
-// AsSent returns s.
+// NoDecode returns s unchanged. It is a decoder for [Head.QueryParam].
 func NoDecode(s string) string { return s }
 
-// Decoded decodes %XX and leaves all else, "+" too, as Envoy does.
+// PercentDecode decodes the %XX escapes in s. As in Envoy, everything else,
+// including "+", is left unchanged.
 func PercentDecode(s string) string {
 	if strings.IndexByte(s, '%') < 0 {
 		return s

@@ -1,7 +1,5 @@
 // Package netguard identifies addresses that the proxy must not connect to on
 // behalf of an untrusted name or URL.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package netguard
 
 import "net/netip"

@@ -13,34 +13,43 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
 )
 
-// WorkloadCertificate watches over the certificate that clients are shown. A new one comes at about half of its life.
+// A CertificateMonitor reports a workload certificate that is missing or has
+// not been renewed. The certificate is normally renewed at about half of its
+// lifetime.
 type CertificateMonitor struct {
 	Store   *identity.Store
-	Started time.Time // the waypoint
+	Started time.Time // when the waypoint started
 }
 
-// firstWarning is which part of a certificate's life is left when the log begins to say that no new one has come.
+// warnLifetimeDivisor determines when a missing renewal is first reported,
+// which is when 1/warnLifetimeDivisor of the certificate's lifetime remains.
 const warnLifetimeDivisor = 4
 
-// leaveBefore is how long before the end of its certificate a pod stops being ready. Kubernetes takes a minute to notice: Istio's template for
-// waypoints asks every 15 s, and the fourth failure counts. Of a certificate that lives for minutes it is a tenth.
+// unreadyBeforeExpiry is how long before its certificate expires a pod reports
+// that it is not ready. Kubernetes takes a minute to notice, because Istio's
+// waypoint template probes every 15 s and requires four failures. For a
+// short-lived certificate, a tenth of the lifetime is used instead.
 const unreadyBeforeExpiry = 75 * time.Second
 
-// backDated is how far CAs date a certificate back against clock differences: istiod two minutes.
+// maxBackdating is how far a CA may backdate a certificate to tolerate clock
+// skew. istiod backdates by two minutes.
 const maxBackdating = 2*time.Minute + 10*time.Second
 
-// validity is the time for which a certificate can be used.
+// A validityPeriod is the period during which a certificate is valid.
 type validityPeriod struct{ notBefore, notAfter time.Time }
 
 func (v *validityPeriod) lifetime() time.Duration { return v.notAfter.Sub(v.notBefore) }
 
-// leaving is when the pod stops being ready.
+// unreadyAt returns the time at which the pod stops being ready unless the
+// certificate is renewed.
 func (v *validityPeriod) unreadyAt() time.Time {
 	return v.notAfter.Add(-min(unreadyBeforeExpiry, v.lifetime()/10))
 }
 
-// now returns the certificate's validity, nil if there is none yet, and why there is none. One that came as soon as it was made counts from
-// then on, or one for half a minute would be old at once.
+// currentValidity returns the validity period of the workload certificate. If
+// there is no certificate yet, it returns nil and the cause, if known. For a
+// newly issued certificate, the period starts when it was received. Otherwise,
+// backdating would make a 30-second certificate look old immediately.
 func (c *CertificateMonitor) currentValidity() (v *validityPeriod, cause error) {
 	secret := c.Store.Status(identity.WorkloadCertificate)
 	if secret.Warming {
@@ -55,7 +64,8 @@ func (c *CertificateMonitor) currentValidity() (v *validityPeriod, cause error) 
 	return v, nil
 }
 
-// EndsSoon returns an error when clients are about to refuse the certificate.
+// CheckExpiry returns an error if the workload certificate has expired or is
+// about to, so that clients will reject it.
 func (c *CertificateMonitor) CheckExpiry() error {
 	if v, _ := c.currentValidity(); v != nil && time.Now().After(v.unreadyAt()) {
 		return fmt.Errorf("the workload certificate expires at %s and has not been renewed",
@@ -96,19 +106,23 @@ func (c *CertificateMonitor) Problems() []Problem {
 	return []Problem{p}
 }
 
-// refusedFor is how long refused certificates are a problem after the last one: clients that nobody asks anything of come back seldom.
+// handshakeFailureTTL is how long a certificate rejection is reported after its
+// last occurrence. It is long because clients without traffic rarely reconnect.
 const handshakeFailureTTL = 5 * time.Minute
 
-// Handshakes notes TLS connections that failed over certificates: after a change of the mesh's CA, some have the old one. A port scanner is none of these.
+// A HandshakeMonitor reports TLS handshakes that fail because of certificates,
+// as happens when some peers still use the old root after the mesh's CA has
+// changed. Other failures, such as those caused by port scanners, are ignored.
 type HandshakeMonitor struct {
 	Notifier Notifier
 
 	mu                 sync.Mutex
-	clientCertRejected handshakeFailures // certificates of clients
-	ownCertRejected    handshakeFailures // by clients
+	clientCertRejected handshakeFailures // the waypoint rejected a client
+	ownCertRejected    handshakeFailures // a client rejected the waypoint
 }
 
-// refused are connections of one kind that failed, until none has for a while.
+// handshakeFailures summarizes a series of failed handshakes of one kind. The
+// series ends after handshakeFailureTTL without a failure.
 type handshakeFailures struct {
 	firstAt, lastAt time.Time
 	count           int
@@ -116,7 +130,9 @@ type handshakeFailures struct {
 	lastErr         error
 }
 
-// Failed is told of each connection that has failed, whatever the reason.
+// RecordFailure records that the connection from remote failed with err. It may
+// be called for any failure, and ignores those that are unrelated to
+// certificates.
 func (h *HandshakeMonitor) RecordFailure(remote net.Addr, err error) {
 	var verify *identity.VerifyError
 	var chain *tls.CertificateVerificationError
@@ -125,7 +141,8 @@ func (h *HandshakeMonitor) RecordFailure(remote net.Addr, err error) {
 	r := &h.clientCertRejected
 	switch {
 	case errors.As(err, &verify), errors.As(err, &chain):
-	case strings.Contains(err.Error(), "remote error: tls:") && strings.Contains(err.Error(), "certificate"): // the alert that a client has sent
+	case strings.Contains(err.Error(), "remote error: tls:") && strings.Contains(err.Error(), "certificate"):
+		// A TLS alert from the client.
 		r = &h.ownCertRejected
 	default:
 		return

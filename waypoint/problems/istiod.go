@@ -7,10 +7,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// settling is how long the control plane may take for what a new pod needs, or for a reconnect, before that is a problem.
+// controlPlaneGrace is how long the control plane may take to serve a new pod,
+// or to accept a reconnection, before a problem is reported.
 const controlPlaneGrace = 5 * time.Second
 
-// OfIstiod is the source for an istiod that does not answer. started is when the waypoint was, and serving tells whether it has a configuration.
+// IstiodSource returns a [Source] that reports when client cannot reach istiod.
+// started is the waypoint's start time, and serving reports whether the
+// waypoint has a configuration.
 func IstiodSource(client *xdsclient.Client, started time.Time, serving func() bool) Source {
 	return func() []Problem {
 		st := client.Status()

@@ -1,10 +1,12 @@
-// Package problems has the one list of what is wrong with a waypoint itself: what it is, since when, whom it affects, and what is served meanwhile.
+// Package problems maintains the list of ongoing problems of a waypoint. Each
+// entry states the cause, the start time, the affected traffic, and how that
+// traffic is served in the meantime.
 //
-// The parts of the waypoint are its sources: each says what is wrong at the moment, and [List] knows since when. The proxy's log, the answers to istiod, /census,
-// /top and the page of the admin port, and the metric waypoint_problems with the alerts on it are all written from here. What goes wrong with single requests is
-// in package diagnosis.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// Components of the waypoint act as sources that report their current problems,
+// and [List] tracks when each problem began. The list feeds the proxy's log,
+// the responses to istiod, /census, /top, the admin UI, and the
+// waypoint_problems metric with its alerts. Failures of individual requests are
+// handled by package diagnosis.
 package problems
 
 import (
@@ -16,22 +18,23 @@ import (
 	"time"
 )
 
-// Kind is what sort of problem it is. Metrics and JSON have the text.
+// A Kind is a category of problem. Its string value appears in metrics and
+// JSON.
 type Kind string
 
-// The kinds, with what the log says of one.
+// The kinds of problems.
 const (
-	IstiodUnreachable      Kind = "istiod_away"        // no configuration comes
-	CertificateUnavailable Kind = "certificate"        // there is none, or it ends and no new one has come
-	CertificateRejected    Kind = "clients_refused"    // certificates are refused, by the waypoint or by its clients
-	ServiceDown            Kind = "service_down"       // one that filters ask gives no answer
+	IstiodUnreachable      Kind = "istiod_away"        // no configuration updates arrive
+	CertificateUnavailable Kind = "certificate"        // missing, or expiring without renewal
+	CertificateRejected    Kind = "clients_refused"    // by the waypoint or by its clients
+	ServiceDown            Kind = "service_down"       // a service that filters call is down
 	PortClosed             Kind = "port_closed"        // a port cannot be opened
-	ConfigFailsClosed      Kind = "config_refused"     // a part of the configuration cannot be honoured, and refuses
-	ConfigStale            Kind = "config_behind"      // likewise, and its last good version serves
-	ConfigPartlySupported  Kind = "config_not_exactly" // it is honoured, but not to the letter
+	ConfigFailsClosed      Kind = "config_refused"     // invalid or unsupported; requests fail
+	ConfigStale            Kind = "config_behind"      // invalid or unsupported; last good is used
+	ConfigPartlySupported  Kind = "config_not_exactly" // applied, but not exactly as specified
 )
 
-// Kinds are all of them.
+// AllKinds lists every [Kind].
 var AllKinds = []Kind{
 	IstiodUnreachable, CertificateUnavailable, CertificateRejected, ServiceDown, PortClosed, ConfigFailsClosed,
 	ConfigStale, ConfigPartlySupported,
@@ -48,37 +51,47 @@ var logMessages = map[Kind]string{
 	ConfigPartlySupported:  "some configuration is not fully supported",
 }
 
-// Serves is what clients get meanwhile.
+// A ServingState describes how the affected traffic is served while a problem
+// lasts.
 type ServingState string
 
-// What is served.
+// The serving states.
 const (
 	ServesAll      ServingState = "everything"
-	ServesLastGood ServingState = "last_good" // the version from before
+	ServesLastGood ServingState = "last_good" // with the last valid configuration
 	ServesNone     ServingState = "nobody"
 )
 
-// Problem is one that lasts.
+// A Problem is an ongoing fault of the waypoint.
 type Problem struct {
 	Kind Kind `json:"kind"`
-	// Reason says in a sentence what is wrong, and LookAt who has to do what; "": the reason says it.
+	// Reason describes the problem in one sentence. Hint suggests what to check
+	// or do, and is empty if Reason already makes that clear.
 	Reason string `json:"reason"`
 	Hint   string `json:"look_at,omitempty"`
-	// Error is what was said last, which changes while the reason is the same; "": nothing.
+	// Error is the most recent error message, if any. It may change while
+	// Reason stays the same.
 	Error string `json:"error,omitempty"`
-	// Affects is the part of the configuration, or the clients; "": all of the waypoint.
+	// Affects names the affected clients or part of the configuration. It is
+	// empty if the whole waypoint is affected.
 	Affects string       `json:"affects,omitempty"`
 	Serves  ServingState `json:"serves"`
-	// Since is when it began. A source that does not know leaves it to the list.
+	// Since is the time at which the problem began. If a source leaves it zero,
+	// the [List] fills it in.
 	Since time.Time `json:"since"`
-	// Due is when it will count as a problem, unless something changes before. Until then nobody is told. Zero: it does now.
+	// ActiveAt is the time at which the condition becomes a problem if it
+	// persists. It is not reported before then. The zero value means
+	// immediately.
 	ActiveAt time.Time `json:"-"`
 }
 
-// Source says what is wrong at the moment, and what time alone will make so. Whatever else begins a problem has to ring the list's [Bell].
+// A Source returns its current problems, as well as those that will become
+// active merely with the passage of time (see [Problem.ActiveAt]). If any other
+// event starts a problem, the source must signal the list's [Notifier].
 type Source func() []Problem
 
-// List has the problems of all its sources. All methods may be called from any goroutine.
+// A List collects the problems of its sources. Its methods may be called from
+// any goroutine.
 type List struct {
 	log      *slog.Logger
 	notifier Notifier
@@ -86,27 +99,30 @@ type List struct {
 
 	mu        sync.Mutex
 	firstSeen map[problemKey]time.Time
-	logged    map[problemKey]bool // without affects
+	logged    map[problemKey]bool // keys have no affects
 }
 
-// problem is what makes two the same one.
+// A problemKey identifies a problem across successive polls of the sources.
 type problemKey struct {
 	kind            Kind
 	reason, affects string
 }
 
-// New returns a list. Sources are called from any goroutine.
+// New returns a List of the given sources, which may be called from any
+// goroutine. notifier wakes [List.Run].
 func New(log *slog.Logger, notifier Notifier, sources ...Source) *List {
 	return &List{log: log, notifier: notifier, sources: sources}
 }
 
-// Now returns what is wrong, the oldest first.
+// Current returns the active problems, oldest first.
 func (l *List) Current() []Problem {
 	all, _ := l.pollSources()
 	return all
 }
 
-// ask asks the sources. due is when the next problem that is not one yet will be; zero: there is none.
+// pollSources calls all sources and returns the active problems, oldest first.
+// due is the time at which the next pending problem becomes active, or zero if
+// there is none.
 func (l *List) pollSources() (all []Problem, due time.Time) {
 	all = []Problem{}
 	for _, source := range l.sources {
@@ -125,7 +141,8 @@ func (l *List) pollSources() (all []Problem, due time.Time) {
 	for i := range all {
 		p := &all[i]
 		id := problemKey{p.Kind, p.Reason, p.Affects}
-		if p.Kind == ConfigStale || p.Kind == ConfigFailsClosed { // the same part, with another mistake
+		// A new error does not restart the clock.
+		if p.Kind == ConfigStale || p.Kind == ConfigFailsClosed {
 			id.reason = ""
 		}
 		if p.Since.IsZero() {
@@ -143,7 +160,8 @@ func (l *List) pollSources() (all []Problem, due time.Time) {
 	return all, due
 }
 
-// Tell writes what has begun, and what is over, into the log: one line for each reason, however many parts it concerns.
+// LogChanges logs the problems that have begun or been resolved since the last
+// call. It writes one line per reason, however many parts are affected.
 func (l *List) LogChanges() { l.logChanges(l.Current()) }
 
 func (l *List) logChanges(all []Problem) {
@@ -161,12 +179,12 @@ func (l *List) logChanges(all []Problem) {
 		if n == 0 || l.logged[id] {
 			continue
 		}
-		parts[id] = 0 // told for all
+		parts[id] = 0 // one line covers all parts
 		p.writeLog(l.log, n)
 	}
 	for id := range l.logged {
 		if !last[id.kind] {
-			last[id.kind] = true // once
+			last[id.kind] = true // log each kind only once
 			l.log.Info("resolved: "+logMessages[id.kind], "problem", string(id.kind))
 		}
 	}

@@ -10,7 +10,9 @@ import (
 	"time"
 )
 
-// One mistake that concerns many parts is one line, when it begins. The list has all of them, since when they are there, and the end of the last one is told, too.
+// TestListLogsEachReasonOnce verifies that an error that affects many parts is
+// logged once when it begins, that the list keeps every part with its start
+// time, and that the resolution of the last part is logged.
 func TestListLogsEachReasonOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer

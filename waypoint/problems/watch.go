@@ -5,28 +5,37 @@ import (
 	"time"
 )
 
-// Bell wakes a goroutine that has to look at something, such as the watch over problems. While all is well the watch sleeps, so that a waypoint with nothing to do does nothing.
+// A Notifier wakes a goroutine that has work to do, such as [List.Run]. It lets
+// that goroutine sleep instead of polling, so that an idle waypoint uses no
+// CPU.
 type Notifier chan struct{}
 
-// NewBell returns one for [New], and for the sources.
+// NewNotifier returns a new Notifier, for example to share between [New] and
+// the sources.
 func NewNotifier() Notifier { return make(Notifier, 1) }
 
-// Ring says that there is something to look at: a problem may have begun. It never waits, and may be called from any goroutine. Of a nil Bell it does nothing.
+// Notify wakes the goroutine that waits on b, for example because a problem may
+// have begun. It never blocks and may be called from any goroutine. It does
+// nothing if b is nil.
 func (b Notifier) Notify() {
 	select {
 	case b <- struct{}{}:
-	default: // it has been rung
+	default: // a notification is already pending
 	}
 }
 
 const (
-	// every is how often the watch looks while something is wrong, and at most.
+	// pollInterval is how often Run polls the sources while a problem is
+	// active. It is also the minimum time between polls.
 	pollInterval = time.Second
-	// afterRing keeps the watch out of the way of a push that is taking force: both want the configuration's lock.
+	// notifyDelay is the delay between a notification and the next poll. It
+	// avoids contention for the configuration's lock with a push that is being
+	// applied.
 	notifyDelay = 200 * time.Millisecond
 )
 
-// Run tells of problems until ctx ends, each within a second of its beginning or end.
+// Run logs problems until ctx is canceled. Each problem is logged within a
+// second after it begins or ends.
 func (l *List) Run(ctx context.Context) error {
 	var last time.Time
 	for {
@@ -36,7 +45,7 @@ func (l *List) Run(ctx context.Context) error {
 			return nil
 		}
 		select {
-		case <-l.notifier: // this look is for it, too
+		case <-l.notifier: // this poll also covers the notification
 		default:
 		}
 		last = time.Now()
@@ -48,11 +57,13 @@ func (l *List) Run(ctx context.Context) error {
 	}
 }
 
-// sleep returns when the bell rings, a problem is due, or ctx ends.
+// waitForEvent blocks until the list is notified, the time due is reached, or
+// ctx is canceled. A zero due is ignored.
 func (l *List) waitForEvent(ctx context.Context, due time.Time) {
 	var alarm <-chan time.Time
 	if !due.IsZero() {
-		// Certificates end by the wall clock, which may be set while a timer runs.
+		// Wake up at least once a minute, because certificates expire by the
+		// wall clock, which may be changed while a timer runs.
 		alarm = time.After(min(time.Until(due), time.Minute))
 	}
 	select {

@@ -10,7 +10,9 @@ import (
 	"time"
 )
 
-// While all is well nobody is asked. The bell, or the time at which a problem is due, wakes the watch; then it looks each second until all is well again.
+// TestRunPollsOnlyWhenNeeded verifies that sources are not polled while there
+// is no problem. After a notification or when a problem becomes active, they
+// are polled every second until it is resolved.
 func TestRunPollsOnlyWhenNeeded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var (
@@ -54,7 +56,7 @@ func TestRunPollsOnlyWhenNeeded(t *testing.T) {
 		set()
 		after(time.Hour, 1, "resolved: an external service")
 
-		for range 1000 { // pushes without a pause
+		for range 1000 { // simulate back-to-back pushes
 			notifier.Notify()
 			time.Sleep(10 * time.Millisecond)
 		}

@@ -1,43 +1,47 @@
-// Package figures has tables of metrics whose values are asked for when somebody scrapes them.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// Package promfunc provides a Prometheus collector whose metric values are
+// computed by callbacks at scrape time.
 package promfunc
 
 import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// Figure is one metric.
+// A Metric describes one Prometheus metric and the callback that produces its
+// values.
 type Metric struct {
 	Name, Help string
 	Labels     []string
 	Type       prometheus.ValueType
-	// Values shows each value, with those of the labels; none, if there is nothing to show at the moment.
+	// Collect calls emit once for each current sample of the metric. It need
+	// not call emit at all if the metric currently has no value.
 	Collect func(emit EmitFunc)
 }
 
-// Show takes a value.
+// An EmitFunc receives one sample, with its label values in the order of
+// [Metric.Labels].
 type EmitFunc func(value float64, labels ...string)
 
 type number interface {
 	~int | ~int64 | ~uint64 | ~float64
 }
 
-// Counter is a figure that only grows.
+// Counter returns a counter without labels whose value is obtained by calling
+// value.
 func Counter[N number](name string, value func() N, help string) Metric {
 	return Metric{
 		Name: name, Help: help, Type: prometheus.CounterValue, Collect: func(emit EmitFunc) { emit(float64(value())) },
 	}
 }
 
-// Gauge is a figure that has a value at any time.
+// Gauge returns a gauge without labels whose value is obtained by calling
+// value.
 func Gauge[N number](name string, value func() N, help string) Metric {
 	return Metric{
 		Name: name, Help: help, Type: prometheus.GaugeValue, Collect: func(emit EmitFunc) { emit(float64(value())) },
 	}
 }
 
-// Truth is 1 for what is true.
+// BoolValue returns 1 if b is true, and 0 otherwise.
 func BoolValue(b bool) float64 {
 	if b {
 		return 1
@@ -45,13 +49,14 @@ func BoolValue(b bool) float64 {
 	return 0
 }
 
-// Table implements [prometheus.Collector].
+// A Collector is a [prometheus.Collector] for a fixed list of metrics.
 type Collector struct {
 	metrics []Metric
 	descs   []*prometheus.Desc
 }
 
-// NewTable returns a table whose metrics have names with a prefix.
+// NewCollector returns a Collector for metrics that prepends prefix to each
+// metric name.
 func NewCollector(prefix string, metrics []Metric) *Collector {
 	t := &Collector{metrics: metrics}
 	for _, f := range metrics {

@@ -11,26 +11,31 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// withdrawalWait is how long an empty configuration is held back. An istiod that has lost its view of the cluster mostly finds it again
-// within a minute or two; a Gateway that was really deleted takes its pods with it.
+// emptyConfigDelay is how long an empty configuration is held back. An istiod
+// that has lost its view of the cluster usually recovers within a minute or
+// two. If the Gateway was really deleted, its pods are deleted too.
 const emptyConfigDelay = 3 * time.Minute
 
-// withdrawal holds back a configuration that would leave a waypoint without any listener or any cluster. Nobody configures that for a pod
-// that serves: it comes of an istiod that has lost its own view. Envoy closes its port at once.
+// An emptyConfigGuard delays a configuration that would leave the waypoint with
+// no listeners or no clusters. For a serving pod, such a configuration is not
+// intentional; it comes from an istiod that has lost its view of the cluster.
+// Envoy would close its port immediately.
 //
-// The empty configuration is taken after a while, or as soon as istiod says the same on another stream.
+// The empty configuration is applied after a delay, or as soon as istiod
+// repeats it on another xDS stream.
 type emptyConfigGuard struct {
 	log   *slog.Logger
 	delay time.Duration
 
 	mu           sync.Mutex
-	delayed      config.UnappliedResource // what is held back; the zero value: nothing
+	delayed      config.UnappliedResource // zero if nothing is delayed
 	deadline     time.Time
-	streamNumber uint64 // on which it came
-	confirmed    bool   // on another one
+	streamNumber uint64 // the stream that delivered it
+	confirmed    bool   // repeated on another stream
 }
 
-// withdrawn tells what istiod has taken away altogether.
+// detectEmptyConfig reports whether next removes every listener or every
+// cluster of active, and returns a description of the removal.
 func detectEmptyConfig(active, next *compiled.Config) (config.UnappliedResource, bool) {
 	all := func(removed, url string) (config.UnappliedResource, bool) {
 		return config.UnappliedResource{
@@ -46,7 +51,9 @@ func detectEmptyConfig(active, next *compiled.Config) (config.UnappliedResource,
 	return config.UnappliedResource{}, false
 }
 
-// hold returns for how long next has to wait, 0 if it may take force now. stream is the number of the present stream to istiod.
+// remainingDelay returns how long next must still wait, or 0 if it may replace
+// active now. It starts the delay when it first sees an empty configuration.
+// stream is the number of the current xDS stream.
 func (w *emptyConfigGuard) remainingDelay(active, next *compiled.Config, stream uint64) time.Duration {
 	removed, empty := detectEmptyConfig(active, next)
 	w.mu.Lock()
@@ -68,7 +75,9 @@ func (w *emptyConfigGuard) remainingDelay(active, next *compiled.Config, stream 
 	return max(time.Until(w.deadline), time.Millisecond)
 }
 
-// confirm notes an answer of istiod about a type, after which next is still what it wants. It tells whether that changes anything.
+// confirm records that istiod sent a response for typeURL on the given stream,
+// and that next is the resulting configuration. It reports whether this newly
+// confirms the delayed empty configuration, which requires a different stream.
 func (w *emptyConfigGuard) confirm(typeURL string, active, next *compiled.Config, stream uint64) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -80,7 +89,8 @@ func (w *emptyConfigGuard) confirm(typeURL string, active, next *compiled.Config
 	return w.confirmed
 }
 
-// behind returns what is held back.
+// unapplied returns a description of the delayed empty configuration, or nil if
+// there is none.
 func (w *emptyConfigGuard) unapplied() []config.UnappliedResource {
 	w.mu.Lock()
 	defer w.mu.Unlock()

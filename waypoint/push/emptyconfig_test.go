@@ -10,14 +10,16 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// An empty configuration takes force when it has lasted, or when istiod says the same on another stream. On the same one it says nothing new.
+// TestEmptyConfigNeedsDelayOrConfirmation verifies that an empty configuration
+// becomes active after the delay, or when istiod repeats it on another stream.
+// A repetition on the same stream has no effect.
 func TestEmptyConfigNeedsDelayOrConfirmation(t *testing.T) {
 	full := &compiled.Config{Listeners: []*compiled.Listener{{}}, Clusters: map[string]*compiled.Cluster{"c": {}}}
 	noListener, noCluster := &compiled.Config{Clusters: full.Clusters}, &compiled.Config{Listeners: full.Listeners}
 	for name, c := range map[string]struct {
 		next       *compiled.Config
 		event      func(w *emptyConfigGuard)
-		wantActive bool // next is in force afterwards
+		wantActive bool // whether next is active afterward
 	}{
 		"nothing": {noListener, func(*emptyConfigGuard) {}, false},
 		"the same stream says it": {

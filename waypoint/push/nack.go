@@ -10,11 +10,18 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// maxNamed is how many parts an answer to istiod names of those that have the same reason.
+// maxPartsPerRejection limits how many parts with the same reason a NACK lists
+// by name.
 const maxPartsPerRejection = 5
 
-// Behind implements xdsclient.Partial: it names the parts in whose place last good ones serve, those that Envoy would not accept either, and those
-// that a push has made refuse. What this proxy merely does not support, in a service that never was good, is no news for istiod.
+// Behind implements [xdsclient.Partial]. It returns the parts of the
+// configuration that
+//   - are being served from their last good version,
+//   - Envoy would also reject, or
+//   - began to fail closed because of a push.
+//
+// It does not report to istiod a feature that is merely unsupported here, if
+// the Service that uses it never had a working configuration.
 func (u *Updater) Behind(typeURL string) (out []xdsclient.Rejection) {
 	u.mu.Lock()
 	latest := u.latest
@@ -23,11 +30,11 @@ func (u *Updater) Behind(typeURL string) (out []xdsclient.Rejection) {
 		u.wakeup.Notify()
 	}
 	if typeURL != xdsclient.TypeListener && typeURL != xdsclient.TypeCluster {
-		return nil // all else is a part of these
+		return nil // other types are reported through these two
 	}
 	type reason struct{ name, details string }
-	parts := map[reason]int{}    // how many have it
-	outIndex := map[reason]int{} // its place in out
+	parts := map[reason]int{}    // number of parts per reason
+	outIndex := map[reason]int{} // index in out per reason
 	for _, x := range append(u.emptyGuard.unapplied(), u.latestUnapplied()...) {
 		if x.TypeURL != typeURL || !x.UsesLastGood && !x.NotifyIstiod {
 			continue
@@ -53,14 +60,16 @@ func (u *Updater) Behind(typeURL string) (out []xdsclient.Rejection) {
 	return out
 }
 
-// mistakes are the parts of the newest configuration that are not in force.
+// latestUnapplied returns the parts of the most recently compiled configuration
+// that could not be applied.
 func (u *Updater) latestUnapplied() []config.UnappliedResource {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.compiler.Faults().Unapplied
 }
 
-// Problems implements [problems.Source]: what istiod wants and this configuration does not do, or not to the letter, and ports that are not open.
+// Problems implements [problems.Source]. It returns the configuration that is
+// not applied or is applied only approximately, and any failure to bind a port.
 func (u *Updater) Problems() (all []problems.Problem) {
 	if err := u.BindError(); err != nil {
 		all = append(all, problems.Problem{Kind: problems.PortClosed, Reason: err.Error(), Serves: problems.ServesNone})
@@ -81,7 +90,7 @@ func (u *Updater) Problems() (all []problems.Problem) {
 			Kind: problems.ConfigPartlySupported, Reason: reason, Affects: part, Serves: problems.ServesAll,
 		})
 	}
-	noted := map[string]bool{} // one remark can concern every service
+	noted := map[string]bool{} // one note can apply to every Service
 	for _, n := range report.Notes {
 		if !noted[n.Text] {
 			noted[n.Text] = true
@@ -89,14 +98,18 @@ func (u *Updater) Problems() (all []problems.Problem) {
 		}
 	}
 	for _, e := range report.UnsupportedFields {
-		if e.Class == xdsfields.Reported { // of what is refused, the part that has it says so
+		// Fields that fail closed are already reported through their part.
+		if e.Class == xdsfields.Reported {
 			inexact(fmt.Sprintf("field %s: %s", e.Path, e.Reason), e.Resource)
 		}
 	}
 	return all
 }
 
-// whoAsks names the objects that a part is made of. istiod does not say which of them has set a field, but its names of chains and clusters end with their service's host.
+// troubleshootingHint returns a sentence that names the Istio resources to
+// check for b, or "" if its Service is unknown. istiod does not identify the
+// resource that set a field, but its chain and cluster names end with the
+// Service's host.
 func troubleshootingHint(b *config.UnappliedResource) string {
 	_, host, ok := strings.Cut(b.Resource[max(strings.LastIndexByte(b.Resource, '|'), 0):], "|")
 	switch {
@@ -109,7 +122,10 @@ func troubleshootingHint(b *config.UnappliedResource) string {
 		"HTTPRoute for " + host + "."
 }
 
-// serving returns the faults of the Program in force. While a newer one waits, they are what they were when somebody asked last: within a second, for the log asks.
+// activeFaults returns the faults of the active Config. While a newer Config
+// waits to become active, it returns the result of the previous call. That
+// result is at most a second older than the new Config, because the problem log
+// polls every second.
 func (u *Updater) activeFaults() *config.Report {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -119,11 +135,14 @@ func (u *Updater) activeFaults() *config.Report {
 	return u.activeReport
 }
 
-// behind returns what is not in force of all that istiod wants: parts that the compiler holds back or refuses, and resources that were rejected as a whole.
+// unappliedResources returns all configuration from istiod that is not active:
+// a delayed empty configuration, parts that fail closed or use their last good
+// version, and resources that were rejected entirely.
 func (u *Updater) unappliedResources() []config.UnappliedResource {
 	out := append(u.emptyGuard.unapplied(), u.activeFaults().Unapplied...)
 	for _, url := range u.XDS.Types() {
-		if u.XDS.Stats(url).Rejected == 0 { // somebody asks after each push, and there may be very many resources
+		// This runs after every push, so avoid scanning many resources.
+		if u.XDS.Stats(url).Rejected == 0 {
 			continue
 		}
 		for _, e := range u.XDS.Failures(url) {

@@ -1,15 +1,17 @@
-// Package push puts into force what istiod sends.
+// Package push validates, compiles and activates the configuration that istiod
+// sends.
 //
-//	push.go        checks and compiles it, waits until it is warm, and hands the Program over ([Options.TakeForce])
-//	answer.go      tells istiod, and everybody else, what of it is not in force
-//	withdrawal.go  holds back a push that takes every listener or cluster away
+//   - push.go compiles each update and passes the result to [Options.Activate].
+//   - nack.go reports unapplied configuration to istiod and to the problem
+//     list.
+//   - emptyconfig.go delays a push that removes every listener or every
+//     cluster.
 //
-// Only the first Program waits until it is complete, because the pod is not ready
-// before then. Later Programs take effect immediately. A filter chain that waits
-// for a resource keeps its previous version (see package config), and a request
-// for a cluster that has no endpoints yet waits for them (see package cluster).
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// Only the first Config waits until it is complete, because the pod is not
+// ready before then. Later Configs take effect immediately. A filter chain that
+// waits for a resource keeps its previous version (see package config), and a
+// request for a cluster that has no endpoints yet waits for them (see package
+// cluster).
 package push
 
 import (
@@ -33,56 +35,68 @@ import (
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 )
 
-// Options are what an Updater needs of the rest of the process.
+// Options holds the dependencies of an [Updater].
 type Options struct {
 	Compiler config.Options
 	Secrets  *identity.Store
 	Active   *atomic.Pointer[compiled.Config]
-	// Workloads takes what istiod says of workloads.
+	// ApplyWorkloads handles workload discovery (WDS) updates.
 	ApplyWorkloads func(*xdsclient.Update) []xdsclient.Rejection
-	// TakeForce puts a Program in force, of which the named clusters may differ from those before. The error says which port could not be opened.
+	// Activate makes p the active Config. clusters names the clusters that may
+	// differ from the previous Config. The returned error identifies a port
+	// that could not be bound.
 	Activate        func(p *compiled.Config, clusters iter.Seq[string]) error
 	GC              *memory.Reclaimer
-	ProblemNotifier problems.Notifier // rung when [Updater.Problems] may have more to say
+	ProblemNotifier problems.Notifier // signaled when [Updater.Problems] may have changed
 	Log             *slog.Logger
 }
 
-// Updater turns what istiod sends into the Program in force.
+// An Updater turns xDS updates from istiod into the active Config.
 //
-//	Apply (xDS client)   validates each resource, keeps it and compiles, so that the answer says what cannot be honoured
-//	Run (own goroutine)  compiles when endpoints or secrets have come, and swaps when all is warm
+// The xDS client calls [Updater.Apply], which validates, stores and compiles
+// each update, so that the response to istiod can report unsupported
+// configuration. [Updater.Run] runs in a separate goroutine. It compiles when
+// endpoints or secrets arrive, and activates the result.
 type Updater struct {
 	Options
-	XDS *xdsclient.Client // set before Run
+	XDS *xdsclient.Client // must be set before Run
 
-	// Figures for admin and metrics.
+	// CompileCount is the number of compilations. Like the next two fields, it
+	// is read by the admin endpoints and metrics.
 	CompileCount     atomic.Uint64
-	LastCompileNanos atomic.Int64 // of the last one, nanoseconds
-	LastActivated    atomic.Int64 // unix nanoseconds of the last swap; 0: there was none
+	LastCompileNanos atomic.Int64 // duration of the last compilation
+	LastActivated    atomic.Int64 // Unix nanoseconds; 0 before the first
 
 	compiler *config.Compiler
-	checker  *config.Checker   // Apply's
-	wakeup   problems.Notifier // wakes Run: something came
+	checker  *config.Checker   // used only by Apply
+	wakeup   problems.Notifier // wakes Run when an update arrives
 
-	mu                 sync.Mutex
-	resources          config.Resources
-	changes            config.Changes // since the last compile
-	latest             *compiled.Config
-	recompiledClusters map[string]bool // clusters that were touched by the compilations that Run has not seen yet
-	forceCompile       atomic.Bool     // a secret has come or gone
+	mu        sync.Mutex
+	resources config.Resources
+	changes   config.Changes // since the last compilation
+	latest    *compiled.Config
+	// recompiledClusters holds the clusters touched by compilations that Run
+	// has not seen yet.
+	recompiledClusters map[string]bool
+	forceCompile       atomic.Bool // set when a secret changes or a wait times out
 
-	activeReport *config.Report // the faults of the Program in force, from when somebody has asked last while it was the newest
+	// activeReport holds the faults of the active Config, as of the last
+	// activeFaults call while that Config was the newest.
+	activeReport *config.Report
 
-	pendingClusters map[string]bool // Run's: clusters that may differ from those of the Program in force, or be gone
+	// pendingClusters holds the clusters that may differ from the active Config
+	// or have been removed. Only Run uses it.
+	pendingClusters map[string]bool
 	emptyGuard      emptyConfigGuard
-	receivedBytes   atomic.Int64 // bytes since the last swap
+	receivedBytes   atomic.Int64 // since the last activation
 	bindErr         atomic.Pointer[error]
 }
 
-// retainAfter is how long secrets are kept that the configuration does not name any more, for requests which began before.
+// secretRetentionDelay is how long a secret is kept after the configuration
+// stops referring to it, for the benefit of requests that started earlier.
 const secretRetentionDelay = 5 * time.Second
 
-// New returns an Updater without a configuration.
+// New returns an Updater that has no configuration yet.
 func New(o Options) *Updater {
 	return &Updater{
 		Options: o, activeReport: &config.Report{}, compiler: config.New(o.Compiler), checker: config.NewChecker(),
@@ -92,7 +106,8 @@ func New(o Options) *Updater {
 	}
 }
 
-// Apply implements xdsclient.Handler.
+// Apply implements [xdsclient.Handler]. It validates and stores the resources
+// in up, and returns a rejection for each validation error.
 func (u *Updater) Apply(up *xdsclient.Update) []xdsclient.Rejection {
 	switch up.TypeURL {
 	case xdsclient.TypeWorkload:
@@ -121,7 +136,8 @@ func (u *Updater) Apply(up *xdsclient.Update) []xdsclient.Rejection {
 		}
 		u.changes[up.TypeURL] = append(slices.AppendSeq(u.changes[up.TypeURL], maps.Keys(good)), up.Removed...)
 	}
-	if up.TypeURL != xdsclient.TypeEndpoint { // endpoints come in many answers, and are compiled together
+	// Endpoints arrive in many responses, so Run compiles them in batches.
+	if up.TypeURL != xdsclient.TypeEndpoint {
 		u.compile()
 	}
 	u.mu.Unlock()
@@ -129,7 +145,8 @@ func (u *Updater) Apply(up *xdsclient.Update) []xdsclient.Rejection {
 	return rejected
 }
 
-// accepted returns the resource of that name that was accepted, if there is one.
+// acceptedResource returns the last accepted version of the named resource, or
+// the zero Resource if there is none.
 func (u *Updater) acceptedResource(typeURL, name string) config.Resource {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -158,7 +175,8 @@ func (u *Updater) applySecrets(up *xdsclient.Update) []xdsclient.Rejection {
 	return rejected
 }
 
-// FiltersChanged has those filters compiled again that have waited for something. It may be called from any goroutine.
+// FiltersChanged schedules the recompilation of filters that were waiting for
+// something, such as a Wasm module. It may be called from any goroutine.
 func (u *Updater) FiltersChanged() {
 	u.mu.Lock()
 	u.changes[xdsclient.TypeExtensionConfig] = append(u.changes[xdsclient.TypeExtensionConfig], "")
@@ -166,13 +184,15 @@ func (u *Updater) FiltersChanged() {
 	u.wakeup.Notify()
 }
 
-// Run compiles and swaps until ctx ends.
+// Run compiles and activates configuration changes until ctx is canceled.
 func (u *Updater) Run(ctx context.Context) error {
-	cancel := u.Secrets.Subscribe(func(string) { u.forceCompile.Store(true); u.wakeup.Notify() }) // readiness and cold clusters may depend on it
+	// Readiness and warming clusters may depend on a secret.
+	cancel := u.Secrets.Subscribe(func(string) { u.forceCompile.Store(true); u.wakeup.Notify() })
 	defer cancel()
 	var emptyDelayOver, waitOver <-chan time.Time
 	for {
-		u.ProblemNotifier.Notify() // The last round may have changed the list of problems.
+		// The last round may have changed the list of problems.
+		u.ProblemNotifier.Notify()
 		select {
 		case <-ctx.Done():
 			return nil
@@ -193,7 +213,8 @@ func (u *Updater) Run(ctx context.Context) error {
 	}
 }
 
-// next returns the newest Program, and notes which clusters may differ from those in force.
+// compileLatest compiles any pending changes and returns the newest Config. It
+// adds the recompiled clusters to pendingClusters.
 func (u *Updater) compileLatest() *compiled.Config {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -214,8 +235,10 @@ func (u *Updater) nextTimeout() <-chan time.Time {
 	return nil
 }
 
-// compile compiles what has changed, and asks istiod for what it names. The caller holds the lock: a push of one endpoint takes
-// milliseconds, and the answer to the next one is not late for it.
+// compile compiles the pending changes, updates the xDS subscriptions and
+// returns the newest Config. The caller must hold u.mu. Compiling one endpoint
+// change takes milliseconds, so holding the lock does not noticeably delay the
+// response to the next push.
 func (u *Updater) compile() *compiled.Config {
 	changes := u.changes
 	if !u.forceCompile.Swap(false) && changes.Len() == 0 && u.latest != nil {
@@ -230,16 +253,19 @@ func (u *Updater) compile() *compiled.Config {
 	for _, name := range u.compiler.TouchedClusters() {
 		u.recompiledClusters[name] = true
 	}
-	if len(changes[config.TypeEndpoint]) < changes.Len() { // endpoints name nothing
+	if len(changes[config.TypeEndpoint]) < changes.Len() { // endpoints refer to no other resources
 		u.updateSubscriptions()
 	}
 	return p
 }
 
-// subscribe asks istiod for what the compiled configuration names.
+// updateSubscriptions subscribes to the endpoints, extension configs, routes
+// and secrets that the compiled configuration refers to. The caller must hold
+// u.mu.
 func (u *Updater) updateSubscriptions() {
 	added, removed := u.compiler.EDSChanges()
-	for _, name := range removed { // if it comes again, it has to wait for endpoints of its own
+	// If the cluster returns, it must wait for a new assignment.
+	for _, name := range removed {
 		delete(u.resources.Endpoints, name)
 	}
 	u.XDS.Unsubscribe(xdsclient.TypeEndpoint, removed...)
@@ -256,9 +282,9 @@ func (u *Updater) updateSubscriptions() {
 	u.XDS.SetNames(xdsclient.TypeSecret, ads...)
 }
 
-// setNames subscribes to the sorted names and forgets all other resources of the
-// type. istiod does not report that such a resource was deleted, so a stale copy
-// would take effect if its name were used again.
+// setSubscription subscribes to the sorted names and forgets all other
+// resources of the type. istiod does not report that such a resource was
+// deleted, so a stale copy would take effect if its name were used again.
 func (u *Updater) setSubscription(typeURL string, names []string) {
 	u.XDS.SetNames(typeURL, names...)
 	maps.DeleteFunc(u.resources.ByType(typeURL, false), func(name string, _ config.Resource) bool {
@@ -267,7 +293,7 @@ func (u *Updater) setSubscription(typeURL string, names []string) {
 	})
 }
 
-// isComplete reports whether p can be the first Program. Like Envoy, the proxy
+// isComplete reports whether p can be the first Config. Like Envoy, the proxy
 // waits indefinitely for its first listeners, clusters and endpoints.
 func (u *Updater) isComplete(p *compiled.Config) bool {
 	hasClusters := len(p.Clusters) > 0 || u.XDS.Stats(xdsclient.TypeCluster).Accepted > 0
@@ -286,17 +312,19 @@ func (u *Updater) activateConfig(p *compiled.Config) {
 	err := u.Activate(p, maps.Keys(u.pendingClusters))
 	u.pendingClusters = map[string]bool{}
 	u.bindErr.Store(&err)
-	u.LastActivated.Store(time.Now().UnixNano()) // only now: readiness asks for it, and the ports have to be open by then
+	// Readiness depends on this, so set it only after the ports are open.
+	u.LastActivated.Store(time.Now().UnixNano())
 	u.GC.RecordConfigLoad(time.Duration(u.LastCompileNanos.Load()), u.receivedBytes.Swap(0))
 	time.AfterFunc(secretRetentionDelay, u.pruneSecrets)
 }
 
-// retainSecrets forgets the secrets that the configuration in force does not name.
+// pruneSecrets removes the secrets that the active configuration does not refer
+// to.
 func (u *Updater) pruneSecrets() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.latest != u.Active.Load() {
-		return // the next one is about to take force, and this will be asked again
+		return // the next activation prunes again
 	}
 	var names []string
 	for _, sec := range u.compiler.SecretNames() {
@@ -305,7 +333,8 @@ func (u *Updater) pruneSecrets() {
 	u.Secrets.Retain(names)
 }
 
-// BindError says which port of the configuration in force could not be opened; nil: all are open.
+// BindError returns the error for a port of the active configuration that could
+// not be bound, or nil if all ports are open.
 func (u *Updater) BindError() error {
 	if e := u.bindErr.Load(); e != nil {
 		return *e
@@ -313,7 +342,8 @@ func (u *Updater) BindError() error {
 	return nil
 }
 
-// Report is the census of the newest configuration.
+// Report returns the unsupported-configuration report for the most recently
+// compiled configuration.
 func (u *Updater) Report() *config.Report {
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -6,11 +6,9 @@
 // the filter chain that admitted the request with the plan of the new chain:
 //
 //   - An RBAC policy is a pure function, so it is evaluated again, on the
-//     attributes that the request had at the policy's position in the chain.
-//     If it denies the request, the result is [Deny].
+//     attributes that the request had at the policy's position in the chain. If
+//     it denies the request, the result is [Deny].
 //   - Any other filter that can reject a request is a guard. If a guard was
 //     added or changed, its decision is unknown, and the result is [Drain].
 //   - In all other cases the result is [Keep].
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package recheck

@@ -74,18 +74,19 @@ func Connection(old, current *Plan, c *filter.Conn) Result {
 }
 
 // An evaluator evaluates p on the attributes that the request had after the
-// given number of the old plan's stages. If stale is true, the new plan's stages
-// might have produced other attributes.
+// given number of the old plan's stages. If stale is true, the new plan's
+// stages might have produced other attributes.
 type evaluator func(p filter.Policy, stages int, stale bool) (denial *filter.Denial, certain bool)
 
-// compare walks the new plan and matches each of its stages with a stage of the
-// old plan, in order.
+// comparePlans walks the new plan and matches each of its stages with a stage
+// of the old plan, in order.
 func comparePlans(old, current *Plan, evaluate evaluator) (result Result) {
 	if old == current {
 		return result
 	}
 	old, current = old.orEmpty(), current.orEmpty()
-	passed, stale := 0, false // passed counts the old stages up to the last match.
+	// passed counts the old stages up to the last match.
+	passed, stale := 0, false
 	policies := current.policies
 	for position := 0; ; position++ {
 		for ; len(policies) > 0 && policies[0].position == position; policies = policies[1:] {

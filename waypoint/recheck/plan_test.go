@@ -34,9 +34,10 @@ func denyIf(denied bool) *filter.Denial {
 	return nil
 }
 
-// admit builds the plan for a list of filters and passes a request for /a with
-// "x-user: ann" through them. The filters are guard:NAME, user:VALUE and
-// path:VALUE (two transformers), and deny-user:VALUE and deny-path:VALUE.
+// buildPlanAndAdmit builds the plan for a list of filters and passes a request
+// for /a with "x-user: ann" through them. The filters are guard:NAME, the
+// transformers user:VALUE and path:VALUE, and the policies deny-user:VALUE and
+// deny-path:VALUE.
 func buildPlanAndAdmit(filters string) (*Plan, *Snapshots) {
 	plan, snapshots := new(Plan), new(Snapshots)
 	x := &filter.Exchange{Request: &message.Head{Path: "/a"}}
@@ -95,7 +96,7 @@ func TestRequestActionAfterPush(t *testing.T) {
 
 		// A denial that does not depend on the changed filter is immediate.
 		{"", "guard:jwt deny-path:/a", Deny},
-		// The path that the client sent is not what a policy after a rewrite sees.
+		// A policy after a rewrite does not see the path that the client sent.
 		{"path:/b deny-path:/a", "path:/c deny-path:/a", Drain},
 	} {
 		old, snapshots := buildPlanAndAdmit(c.old)
@@ -110,7 +111,8 @@ func TestRequestActionAfterPush(t *testing.T) {
 	}
 }
 
-// Snapshots are pooled, and must not keep one client's data for the next.
+// TestResetClearsSnapshots verifies that pooled snapshots do not keep one
+// client's data for the next.
 func TestResetClearsSnapshots(t *testing.T) {
 	x := &filter.Exchange{Request: &message.Head{Path: "/secret"}}
 	x.Metadata.SetString("jwt", "sub", "ann")

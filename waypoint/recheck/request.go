@@ -63,13 +63,14 @@ func (s *Snapshots) Clone() Snapshots {
 	return Snapshots{list}
 }
 
-// A SnapshotCache lets the tunnels of one connection share their snapshots, which
-// are usually equal and would otherwise be a fifth of an idle tunnel's memory. It
-// keeps the latest snapshots of a few connections. The zero value is ready for
-// concurrent use.
+// A SnapshotCache lets the tunnels of one connection share their snapshots,
+// which are usually equal and would otherwise be a fifth of an idle tunnel's
+// memory. It keeps the latest snapshots of a few connections. The zero value is
+// ready for concurrent use.
 type SnapshotCache struct{ latest [64]atomic.Pointer[Snapshots] }
 
-// Clone is like [Snapshots.Clone], but may return an earlier copy that is equal.
+// Clone is like [Snapshots.Clone], but may return an earlier copy that is
+// equal.
 func (c *SnapshotCache) Clone(connectionID uint64, s *Snapshots) *Snapshots {
 	slot := &c.latest[connectionID%uint64(len(c.latest))]
 	if old := slot.Load(); old != nil && slices.EqualFunc(old.list, s.list, sameSnapshot) {
@@ -80,13 +81,14 @@ func (c *SnapshotCache) Clone(connectionID uint64, s *Snapshots) *Snapshots {
 	return clone
 }
 
-// sameSnapshot does not compare metadata, which a CONNECT request rarely has.
+// sameSnapshot reports whether a and b are equal. It treats snapshots with
+// metadata as different, because a CONNECT request rarely has any.
 func sameSnapshot(a, b snapshot) bool {
 	return sameHead(a.head, b.head) && a.state.Equal(&b.state) && a.metadata.IsEmpty() && b.metadata.IsEmpty()
 }
 
-// IsUpgrade reports whether the client asked to switch protocols, as a WebSocket
-// client does. There must be at least one snapshot.
+// IsUpgrade reports whether the client requested a protocol switch, as a
+// WebSocket client does. There must be at least one snapshot.
 func (s *Snapshots) IsUpgrade() bool { return s.list[0].head.Upgrade != "" }
 
 func sameTarget(a, b *message.Head) bool {
@@ -97,11 +99,11 @@ func sameHead(a, b *message.Head) bool {
 	return sameTarget(a, b) && a.Upgrade == b.Upgrade && slices.Equal(a.Fields.All(), b.Fields.All())
 }
 
-// Fixed holds the attributes of a request that no filter changes.
+// FixedAttributes holds the attributes of a request that no filter changes.
 type FixedAttributes struct {
 	Conn *filter.Conn
-	// Remote and DirectRemote are the DownstreamRemote and DownstreamDirectRemote
-	// fields of the request's [telemetry.Record].
+	// Remote and DirectRemote are the DownstreamRemote and
+	// DownstreamDirectRemote fields of the request's [telemetry.Record].
 	Remote, DirectRemote netip.AddrPort
 	// Claimed and IgnorePathParameters are the fields of [filter.Exchange].
 	Claimed              netip.Addr
@@ -113,7 +115,8 @@ type FixedAttributes struct {
 func Request(old, current *Plan, s *Snapshots, fixed FixedAttributes) Result {
 	return comparePlans(old, current, func(p filter.Policy, stages int, stale bool) (*filter.Denial, bool) {
 		if stale && !sameTarget(s.list[0].head, s.list[len(s.list)-1].head) {
-			// An old filter rewrote the target, and the new filters might do so too.
+			// An old filter rewrote the target, and the new filters might do so
+			// too.
 			return nil, false
 		}
 		at := &s.list[stages]

@@ -16,7 +16,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// noted is like one, for a route of which something may be noted.
+// compileRouteWithNotes is like [compileOneRoute], but tolerates notes.
 func compileRouteWithNotes(t testing.TB, action string) *Route {
 	t.Helper()
 	cfg, _, err := compileYAML(t,
@@ -47,7 +47,9 @@ func TestClustersAndWeights(t *testing.T) {
 	}
 }
 
-// With max_stream_duration its own limit on grpc-timeout holds, and not max_grpc_timeout.
+// TestMaxStreamDurationOverridesMaxGRPCTimeout verifies that max_grpc_timeout
+// is ignored in favor of grpc_timeout_header_max when max_stream_duration is
+// set.
 func TestMaxStreamDurationOverridesMaxGRPCTimeout(t *testing.T) {
 	for setting, want := range map[string]time.Duration{`{}`: 0, `{grpc_timeout_header_max: 2s}`: 2 * time.Second} {
 		r := compileRouteWithNotes(t, `route: {cluster: c, max_grpc_timeout: 9s, max_stream_duration: `+setting+`}`)
@@ -82,7 +84,8 @@ func TestRetryBounds(t *testing.T) {
 	}
 }
 
-// The most specific level that has mirrors says which there are. One whose cluster is in a header gets no copies.
+// TestMostSpecificMirrorsApply verifies that only the most specific scope with
+// mirror policies is used, and that a mirror with cluster_header is skipped.
 func TestMostSpecificMirrorsApply(t *testing.T) {
 	cfg, _, err := compileYAML(t, `{request_mirror_policies: [{cluster: of-config}], virtual_hosts: [
 		{name: v, domains: ["*"], request_mirror_policies: [{cluster: of-host}], routes: [
@@ -98,7 +101,6 @@ func TestMostSpecificMirrorsApply(t *testing.T) {
 	}
 }
 
-// A denominator that is not known counts as a hundred.
 func TestUnknownDenominatorMeansHundred(t *testing.T) {
 	for _, denominator := range []string{"3", "-1"} {
 		cfg, _, err := compileYAML(t,
@@ -118,7 +120,7 @@ func TestSubstitutions(t *testing.T) {
 	for _, c := range []struct {
 		text   string
 		groups int
-		want   string // "": malformed
+		want   string // empty if malformed
 	}{
 		{`\0`, 0, "${0}"}, {`\9x`, 9, "${9}x"}, {`\10`, 10, "${1}0"}, {`a\\`, 0, `a\`}, {`\\1`, 1, `\1`},
 		{`$1`, 1, "$$1"},
@@ -152,7 +154,9 @@ func TestDirectResponseLocationByStatus(t *testing.T) {
 	}
 }
 
-// Without anything to hash, the balancer is to pick as if there were no policy.
+// TestHashWithoutInputReturnsFalse verifies that Hash returns false if no
+// policy finds a value, so that the load balancer acts as if there were no
+// policy.
 func TestHashWithoutInputReturnsFalse(t *testing.T) {
 	newCookie := func(*HashPolicy) string { return "made" }
 	for _, policy := range []string{
@@ -171,7 +175,8 @@ func TestHashWithoutInputReturnsFalse(t *testing.T) {
 	}
 }
 
-// No bit of a policy's hash is lost when the next one is added.
+// TestCombinedHashIsRotated verifies that no bit of a policy's hash is lost
+// when it is combined with the next one.
 func TestCombinedHashIsRotated(t *testing.T) {
 	f := compileOneRoute(t,
 		`route: {cluster: c, hash_policy: [{header: {header_name: x-a}}, {header: {header_name: x-a}}]}`).Forward
@@ -183,7 +188,8 @@ func TestCombinedHashIsRotated(t *testing.T) {
 	}
 }
 
-// Max-Age is in whole seconds. A cookie without one lasts for the session.
+// TestCookieMaxAge verifies that Max-Age is in whole seconds, and is omitted
+// for a session cookie.
 func TestCookieMaxAge(t *testing.T) {
 	for ttl, want := range map[string]string{
 		``: `sid="v"; HttpOnly`, `, ttl: 0s`: `sid="v"; HttpOnly`, `, ttl: 0.9s`: `sid="v"; HttpOnly`,
@@ -203,7 +209,7 @@ func TestChangesResponses(t *testing.T) {
 		"": false, "request" + add + "request" + remove: false,
 		"response" + add: true, "response" + remove: true, "response" + add + "response" + remove: true,
 	} {
-		// The weighted cluster is a later level, which changes nothing.
+		// The weighted cluster is compiled later and must not reset the flag.
 		if got := compileOneRoute(t, ops+`route: {weighted_clusters: {clusters: [{name: c, weight: 1}]}}`).
 			VirtualHost.Config.ChangesResponses; got != want {
 			t.Errorf("%q: %t", ops, got)
@@ -211,7 +217,8 @@ func TestChangesResponses(t *testing.T) {
 	}
 }
 
-// Operators see the response at hand; the record is as before afterwards.
+// TestApplyResponseRestoresRecord verifies that format operators see the
+// current response, and that the record is unchanged afterward.
 func TestApplyResponseRestoresRecord(t *testing.T) {
 	r := compileOneRoute(t,
 		`response_headers_to_add: [{header: {key: x-code, value: "%RESPONSE_CODE%"}}], route: {cluster: c}`)

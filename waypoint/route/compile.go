@@ -16,27 +16,34 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 )
 
-// Options are what Compile takes from the rest of the program. The zero value is usable.
+// Options holds the dependencies and settings of [Compile]. The zero value is
+// usable.
 type Options struct {
-	// PerRoute compiles one entry of typed_per_filter_config, which stands at a place such as "virtual_hosts[0].routes[1]", for whoever
-	// knows the filters of the chain. nil without an error: the entry concerns no filter that is there. An error refuses the routes that
-	// the entry is for. Without PerRoute there are no filters.
+	// CompilePerRoute compiles the typed_per_filter_config entry for the named
+	// filter. location is the entry's position, such as
+	// "virtual_hosts[0].routes[1]". It returns nil, nil if the chain has no
+	// such filter. An error makes the routes that the entry applies to fail
+	// closed. If CompilePerRoute is nil, all entries are ignored.
 	CompilePerRoute func(location, filter string, config *anypb.Any) (any, error)
-	// Format is for the operators in header values.
+	// Format configures the format operators in header values.
 	Format format.Options
-	// Node is what rate limits call source_cluster: node.cluster of the bootstrap.
+	// NodeCluster is the bootstrap's node.cluster. Rate limit descriptors use
+	// it as source_cluster.
 	NodeCluster string
-	// SuppressEnvoyHeaders is the router's suppress_envoy_headers: rewrites leave no x-envoy-original-path and -host.
+	// SuppressEnvoyHeaders is the router's suppress_envoy_headers. If it is
+	// true, rewrites do not add x-envoy-original-path or x-envoy-original-host.
 	SuppressEnvoyHeaders bool
 }
 
-// Compile compiles a route configuration.
+// Compile compiles the route configuration rc.
 //
-// An error means that Envoy would not take the configuration either (a bad expression, a domain that is there twice, weights
-// that add up to nothing); it names the route configuration, virtual host, route and field.
+// It returns an error if Envoy would also reject rc, for example because of an
+// invalid regular expression, a duplicate domain, or weights that sum to zero.
+// The error names the route configuration, virtual host, route and field.
 //
-// What is valid and not honoured is named in notes, by field path. Where a request could pass, or go elsewhere, because of it,
-// the routes concerned are Refused besides.
+// The returned notes list valid but unsupported fields by path. If ignoring
+// such a field could allow or misroute a request, the affected routes also fail
+// closed; see [Route.ConfigErr].
 func Compile(rc *routev3.RouteConfiguration, o Options) (*Config, []string, error) {
 	c := newCompiler(o)
 	c.config = rc
@@ -47,26 +54,31 @@ func Compile(rc *routev3.RouteConfiguration, o Options) (*Config, []string, erro
 	return cfg, c.notes, nil
 }
 
-// compiler holds what the parts of one Compile share.
+// compiler holds the state of one [Compile] call.
 type compiler struct {
-	changesResponses bool // headers of responses are changed
+	changesResponses bool // some level modifies response headers
 	opt              Options
 	config           *routev3.RouteConfiguration
 	notes            []string
 	seenNotes        map[string]bool
-	// refused is why the route at hand refuses: what was found in it so far, in its virtual host and in the configuration.
+	// routeErr is the reason why the current route fails closed. It accumulates
+	// the errors found so far in the route, its virtual host and the route
+	// configuration.
 	routeErr error
 }
 
 func newCompiler(o Options) *compiler {
-	o.Format.OmitEmpty = true // an absent operator is no "-" in a header, as in Envoy
+	// As in Envoy, an operator without a value does not write "-" to a header.
+	o.Format.OmitEmpty = true
 	return &compiler{opt: o, seenNotes: map[string]bool{}}
 }
 
-// refuse makes the routes at hand refuse their requests. The rest of the configuration is compiled all the same.
+// failRoute makes the routes in the current scope fail closed with err. The
+// rest of the configuration is still compiled.
 func (c *compiler) failRoute(err error) { c.routeErr = errors.Join(c.routeErr, err) }
 
-// note reports a field, once.
+// addNote records a note about field, unless the same note has already been
+// recorded.
 func (c *compiler) addNote(field, reason string) {
 	if n := field + ": " + reason; !c.seenNotes[n] {
 		c.seenNotes[n] = true
@@ -74,10 +86,12 @@ func (c *compiler) addNote(field, reason string) {
 	}
 }
 
-// errUnsupported is in the errors about what Envoy has and this program does not: they refuse a route, not the configuration.
+// errUnsupported is wrapped by errors about Envoy features that gowaypoint
+// lacks. Such an error fails a route rather than the whole configuration.
 var errUnsupported = errors.New("is not supported")
 
-// spare turns an error about what is not supported into a refusal, and leaves others.
+// failRouteIfUnsupported makes the current routes fail closed and returns nil
+// if err wraps errUnsupported. It returns any other error unchanged.
 func (c *compiler) failRouteIfUnsupported(path string, err error) error {
 	if !errors.Is(err, errUnsupported) {
 		return err
@@ -87,7 +101,8 @@ func (c *compiler) failRouteIfUnsupported(path string, err error) error {
 	return nil
 }
 
-// at puts a field before an error. nil stays nil.
+// wrapFieldError prefixes err with the name of a field. It returns nil if err
+// is nil.
 func wrapFieldError(field string, err error) error {
 	if err == nil {
 		return nil
@@ -95,10 +110,13 @@ func wrapFieldError(field string, err error) error {
 	return fmt.Errorf("%s: %w", field, err)
 }
 
-// index is the path of an element.
+// indexPath returns the path of element i of a repeated field, such as
+// "routes[2]".
 func indexPath(field string, i int) string { return fmt.Sprintf("%s[%d]", field, i) }
 
-// all compiles the elements of the list that a field is.
+// compileList compiles each element of list, which is the value of the named
+// repeated field. It stops at the first error, and prefixes it with the
+// element's path.
 func compileList[M, C any](field string, list []M, compile func(M) (C, error)) ([]C, error) {
 	out := make([]C, 0, len(list))
 	for i, m := range list {
@@ -111,7 +129,7 @@ func compileList[M, C any](field string, list []M, compile func(M) (C, error)) (
 	return out, nil
 }
 
-// join is a field in a message; the message's path may be empty.
+// joinPath appends field to the message path, which may be empty.
 func joinPath(path, field string) string {
 	if path == "" {
 		return field
@@ -173,7 +191,8 @@ func (c *compiler) compileVirtualHost(v *routev3.VirtualHost, path string, cfg *
 		return nil, err
 	}
 	if v.GetMatcher() != nil {
-		// Its routes are in a form that is not read here: all requests of the virtual host are refused.
+		// Routes defined through a matcher are not supported, so all requests
+		// to the virtual host fail closed.
 		host.Routes = []*Route{{VirtualHost: host, ConfigErr: c.routeErr}}
 		return host, nil
 	}
@@ -192,7 +211,8 @@ func (c *compiler) compileVirtualHost(v *routev3.VirtualHost, path string, cfg *
 	return host, nil
 }
 
-// requireTLS makes the route that answers what did not come over TLS, with a redirect as in Envoy.
+// requireTLS applies the require_tls setting. As in Envoy, it creates a route
+// that redirects plaintext requests to HTTPS.
 func (v *VirtualHost) requireTLS(want routev3.VirtualHost_TlsRequirementType) {
 	if want == routev3.VirtualHost_NONE {
 		return
@@ -232,14 +252,15 @@ func (c *compiler) compileRoute(
 	case *routev3.Route_DirectResponse:
 		out.Direct, err = compileDirectResponse(action.DirectResponse)
 		err = wrapFieldError("direct_response", err)
-	default: // as a rule the audit has refused it
+	default: // usually already reported by auditFields
 		c.routeErr = cmp.Or(c.routeErr, errors.New(path+": the route has no supported action"))
 	}
 	out.ConfigErr = c.routeErr
 	return out, err
 }
 
-// fraction reads a RuntimeFractionalPercent. There is no runtime: its key is reported and the default holds.
+// compileFraction returns the default value of a RuntimeFractionalPercent.
+// Envoy's runtime is not supported, so a runtime key only produces a note.
 func (c *compiler) compileFraction(f *corev3.RuntimeFractionalPercent, path string) *Fraction {
 	if key := f.GetRuntimeKey(); key != "" {
 		c.addNote(path+".runtime_key",
@@ -249,8 +270,10 @@ func (c *compiler) compileFraction(f *corev3.RuntimeFractionalPercent, path stri
 	return &Fraction{n, denominator}
 }
 
-// audit notes the fields that are set and not honoured, by path, in the message and in those of this API that it holds, down to virtual
-// hosts and routes, which have an audit of their own. It refuses for those that may not be passed over.
+// auditFields adds a note for each unsupported field that is set in m or in its
+// nested route API messages. A field that is unsafe to ignore also makes the
+// current routes fail closed. It does not descend into virtual hosts and
+// routes, which are audited separately.
 func (c *compiler) auditFields(m protoreflect.Message, path string) {
 	all, table := m.Descriptor().Fields(), xdsfields.Load()
 	for i := range all.Len() {
@@ -260,7 +283,8 @@ func (c *compiler) auditFields(m protoreflect.Message, path string) {
 		}
 		fieldPath, rule := joinPath(path, string(f.Name())), table.RuleFor(f)
 		switch {
-		case rule.Class == xdsfields.FailClosed && rule.EnforcedElsewhere: // otherwise it refuses more than routes
+		case rule.Class == xdsfields.FailClosed && rule.EnforcedElsewhere:
+			// Other such fields fail the whole chain.
 			c.addNote(fieldPath, "is not supported; matching requests are rejected")
 			c.failRoute(errors.New(fieldPath + " is not supported"))
 		case rule.Class == xdsfields.Reported:

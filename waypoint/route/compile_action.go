@@ -17,10 +17,12 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/xdsvalue"
 )
 
-// defaultTimeout is Envoy's for a route without one. istiod always sends one, mostly 0s.
+// defaultTimeout is Envoy's default route timeout. istiod always sends a
+// timeout, usually 0s.
 const defaultTimeout = 15 * time.Second
 
-// forward compiles a RouteAction.
+// compileForward compiles the RouteAction a of a route with match m in the
+// virtual host v.
 func (c *compiler) compileForward(
 	a *routev3.RouteAction, path string, m *Match, v *routev3.VirtualHost,
 ) (f *Forward, err error) {
@@ -44,7 +46,7 @@ func (c *compiler) compileForward(
 		if err = c.compileWeightedClusters(f, to.WeightedClusters, path+".weighted_clusters"); err != nil {
 			return nil, wrapFieldError("weighted_clusters", err)
 		}
-	default: // refused by the audit
+	default: // auditFields has failed the route
 	}
 	if err = c.compileRewrites(f, a, path); err != nil {
 		return nil, err
@@ -140,7 +142,8 @@ func (c *compiler) compileRewrites(f *Forward, a *routev3.RouteAction, path stri
 	return nil
 }
 
-// regexRewrite compiles an expression that need not match all. nil stays nil.
+// compileRegexRewrite compiles a regular expression rewrite, whose pattern may
+// match any part of a value. It returns nil if m is nil.
 func (c *compiler) compileRegexRewrite(path string, m *matcherv3.RegexMatchAndSubstitute) (*RegexRewrite, error) {
 	if m == nil {
 		return nil, nil
@@ -151,7 +154,7 @@ func (c *compiler) compileRegexRewrite(path string, m *matcherv3.RegexMatchAndSu
 	}
 	s, ok := ConvertSubstitution(m.GetSubstitution(), re.NumSubexp())
 	if !ok {
-		// Envoy takes it, and RE2 then replaces nothing.
+		// Envoy accepts this configuration, and RE2 then replaces nothing.
 		c.addNote(path+".substitution",
 			fmt.Sprintf("%q is malformed or refers to a group that the pattern does not have; the rewrite is skipped",
 				m.GetSubstitution()))
@@ -160,7 +163,9 @@ func (c *compiler) compileRegexRewrite(path string, m *matcherv3.RegexMatchAndSu
 	return &RegexRewrite{re, s}, nil
 }
 
-// Substitution turns RE2's form, in which \1 is a group, into Go's ${1}.
+// ConvertSubstitution converts the RE2 substitution string s, which writes a
+// group as \1, to Go's syntax, ${1}. groups is the number of groups in the
+// pattern. It returns false if s is malformed or refers to a missing group.
 func ConvertSubstitution(s string, groups int) (string, bool) {
 	var b strings.Builder
 	for i := 0; i < len(s); i++ {
@@ -182,8 +187,10 @@ func ConvertSubstitution(s string, groups int) (string, bool) {
 	return b.String(), true
 }
 
-// timeouts reads the limits beside timeout. istiod sends the deprecated max_grpc_timeout like that one. With max_stream_duration Envoy looks
-// at that instead of max_grpc_timeout; its limit on grpc-timeout is taken as one here.
+// compileTimeouts compiles the idle, stream duration and gRPC timeouts of a.
+// istiod sets the deprecated max_grpc_timeout to the same value as timeout. If
+// max_stream_duration is set, Envoy ignores max_grpc_timeout, and
+// grpc_timeout_header_max is used in its place here.
 func (c *compiler) compileTimeouts(f *Forward, a *routev3.RouteAction, path string) {
 	f.IdleTimeout, f.MaxStreamDuration = timeoutOverride(a.GetIdleTimeout()),
 		timeoutOverride(a.GetMaxStreamDuration().GetMaxStreamDuration())
@@ -199,7 +206,9 @@ func (c *compiler) compileTimeouts(f *Forward, a *routev3.RouteAction, path stri
 	}
 }
 
-// override reads a limit that takes the place of the connection manager's: 0 if it is not set, negative if there is to be none.
+// timeoutOverride converts a route timeout that overrides the connection
+// manager's. It returns 0 if d is not set, and a negative value if d disables
+// the timeout.
 func timeoutOverride(d *durationpb.Duration) time.Duration {
 	if d == nil {
 		return 0
@@ -253,7 +262,8 @@ func (c *compiler) compileRedirect(a *routev3.RedirectAction, path string, m *Ma
 	return r, wrapFieldError("regex_rewrite", err)
 }
 
-// maxFileBody bounds a direct response's body that comes from a file, which no control plane has looked at.
+// maxFileBodyBytes limits the size of a direct response body that is read from
+// a file, because the control plane has not validated that file.
 const maxFileBodyBytes = 1 << 20
 
 func compileDirectResponse(a *routev3.DirectResponseAction) (*DirectResponse, error) {

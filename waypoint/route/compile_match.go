@@ -14,8 +14,9 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
-// match compiles a RouteMatch. A condition that is not supported is left out, so that the route, which is refused for it, stands
-// before all requests that it could be meant for.
+// compileMatch compiles the RouteMatch m into out. An unsupported condition is
+// omitted and makes the route fail closed, so that the route catches every
+// request that it might have been meant for.
 func (c *compiler) compileMatch(out *Match, m *routev3.RouteMatch, path string) error {
 	*out = Match{
 		IgnoreCase:    !xdsvalue.Or(m.GetCaseSensitive(), true),
@@ -38,7 +39,7 @@ func (c *compiler) compileMatch(out *Match, m *routev3.RouteMatch, path string) 
 			return wrapFieldError("safe_regex", err)
 		}
 		out.Kind, out.Path, out.regex = PathRegex, p.SafeRegex.GetRegex(), re
-	default: // refused by the audit: whatever the path is
+	default: // auditFields has failed the route
 		out.Kind = PathAny
 	}
 	if m.GetRuntimeFraction() != nil {
@@ -52,7 +53,9 @@ func (c *compiler) compileMatch(out *Match, m *routev3.RouteMatch, path string) 
 	return errors.Join(errs[:]...)
 }
 
-// conditions compiles the list that a field of a RouteMatch is. One that is not supported is left out.
+// compileConditions compiles a repeated field of a RouteMatch. An unsupported
+// condition is omitted and makes the route fail closed. Other errors are
+// returned.
 func compileConditions[M, C any](
 	c *compiler, path, field string, list []M, compile func(M) (C, error),
 ) (out []C, fatal error) {
@@ -78,7 +81,7 @@ func compileHeaderMatch(m *routev3.HeaderMatcher) (h HeaderMatch, err error) {
 	h = newHeaderMatch(strings.ToLower(m.GetName()))
 	h.Invert, h.TreatMissingAsEmpty = m.GetInvertMatch(), m.GetTreatMissingHeaderAsEmpty()
 	switch s := m.GetHeaderMatchSpecifier().(type) {
-	case nil: // a name alone asks for presence
+	case nil: // a bare name tests for presence
 		h.wantPresent = new(true)
 	case *routev3.HeaderMatcher_PresentMatch:
 		h.wantPresent = new(s.PresentMatch)
@@ -86,7 +89,9 @@ func compileHeaderMatch(m *routev3.HeaderMatcher) (h HeaderMatch, err error) {
 		h.intRange = s.RangeMatch
 	case *routev3.HeaderMatcher_ExactMatch:
 		h.value = exactMatcher(s.ExactMatch)
-		if s.ExactMatch == "" { // in this deprecated field, unlike in string_match, "" matches any value
+		// In this deprecated field, unlike in string_match, "" matches any
+		// value.
+		if s.ExactMatch == "" {
 			h.value = prefixMatcher("")
 		}
 	case *routev3.HeaderMatcher_PrefixMatch:
@@ -107,7 +112,8 @@ func compileHeaderMatch(m *routev3.HeaderMatcher) (h HeaderMatch, err error) {
 	return h, err
 }
 
-// stringMatch compiles a StringMatcher. ignore_case has no effect on an expression.
+// compileStringMatcher compiles m. ignore_case has no effect on a regular
+// expression.
 func compileStringMatcher(m *matcherv3.StringMatcher) (t stringMatcher, err error) {
 	switch s := m.GetMatchPattern().(type) {
 	case *matcherv3.StringMatcher_Exact:
@@ -144,7 +150,8 @@ func compileCookieMatch(m *routev3.CookieMatcher) (CookieMatch, error) {
 	return CookieMatch{Name: m.GetName(), Invert: m.GetInvertMatch(), value: t}, wrapFieldError("string_match", err)
 }
 
-// CompileMetadataMatch compiles a MetadataMatcher, of a route or of a filter's configuration.
+// CompileMetadataMatch compiles a MetadataMatcher from a route or a filter
+// configuration.
 func CompileMetadataMatch(m *matcherv3.MetadataMatcher) (*MetadataMatch, error) {
 	mm := &MetadataMatch{Namespace: m.GetFilter(), Invert: m.GetInvert()}
 	for _, segment := range m.GetPath() {
@@ -163,7 +170,8 @@ func compileValueMatcher(m *matcherv3.ValueMatcher) (valuePredicate, error) {
 			return ok
 		}, nil
 	case *matcherv3.ValueMatcher_PresentMatch:
-		return func(v *structpb.Value) bool { return s.PresentMatch && v.GetKind() != nil }, nil // as in Envoy, false never holds
+		// As in Envoy, false never matches.
+		return func(v *structpb.Value) bool { return s.PresentMatch && v.GetKind() != nil }, nil
 	case *matcherv3.ValueMatcher_BoolMatch:
 		return func(v *structpb.Value) bool {
 			b, ok := v.GetKind().(*structpb.Value_BoolValue)

@@ -15,18 +15,20 @@ import (
 )
 
 const (
-	// defaultBackoff and backoffFactor are Envoy's: 25 ms, and ten times the base at most.
+	// Envoy's default retry backoff starts at 25 ms and is capped at ten times
+	// the base interval.
 	defaultBackoff   = 25 * time.Millisecond
 	maxBackoffFactor = 10
 )
 
-// retry compiles a RetryPolicy; nil stays nil.
+// compileRetry compiles the retry policy p. It returns nil if p is nil.
 func (c *compiler) compileRetry(p *routev3.RetryPolicy, path string) (*RetryPolicy, error) {
 	if p == nil {
 		return nil, nil
 	}
 	r := &RetryPolicy{
-		Conditions: ParseRetryOn(p.GetRetryOn()), MaxRetries: xdsvalue.Or(p.GetNumRetries(), 1), MaxHostPicks: 1, // Envoy's defaults
+		// Envoy's defaults.
+		Conditions: ParseRetryOn(p.GetRetryOn()), MaxRetries: xdsvalue.Or(p.GetNumRetries(), 1), MaxHostPicks: 1,
 		PerTryTimeout: p.GetPerTryTimeout().AsDuration(), PerTryIdleTimeout: p.GetPerTryIdleTimeout().AsDuration(),
 		BackoffBase: defaultBackoff,
 	}
@@ -84,7 +86,8 @@ func (c *compiler) compileRetry(p *routev3.RetryPolicy, path string) (*RetryPoli
 	return r, c.compileRetryHeaders(r, p, path)
 }
 
-// mirrors compiles the route's mirror policies or, if it has none, the virtual host's or the route configuration's.
+// compileMirrors compiles the route's mirror policies. If the route has none,
+// it uses those of the virtual host, or else those of the route configuration.
 func (c *compiler) compileMirrors(a *routev3.RouteAction, path string, v *routev3.VirtualHost) ([]Mirror, error) {
 	list := a.GetRequestMirrorPolicies()
 	if len(list) == 0 {
@@ -99,8 +102,8 @@ func (c *compiler) compileMirrors(a *routev3.RouteAction, path string, v *routev
 			return nil, errors.New(fieldPath + ": exactly one of cluster and cluster_header must be set")
 		}
 		if p.GetCluster() == "" || len(p.GetRequestHeadersMutations()) > 0 || p.GetHostRewriteLiteral() != "" {
-			// An unchanged copy could expose credentials or reach the wrong host. The
-			// census reports these fields.
+			// Mirroring without these options could expose credentials or reach
+			// the wrong host. The fields are reported as unsupported.
 			continue
 		}
 		m := Mirror{Cluster: p.GetCluster(), Part: Fraction{100, 100},
@@ -143,7 +146,7 @@ func (c *compiler) compileHashPolicies(path string, list []*routev3.RouteAction_
 			}
 		case *routev3.RouteAction_HashPolicy_QueryParameter_:
 			h.Query = s.QueryParameter.GetName()
-		default: // filter_state: reported by the audit
+		default: // filter_state; reported by auditFields
 			continue
 		}
 		out = append(out, h)
@@ -151,10 +154,10 @@ func (c *compiler) compileHashPolicies(path string, list []*routev3.RouteAction_
 	return out, nil
 }
 
-// RetryOn is a set of retry_on tokens.
+// RetryOn is a bit set of retry_on conditions.
 type RetryOn uint32
 
-// The tokens of x-envoy-retry-on and x-envoy-retry-grpc-on.
+// The retry conditions of x-envoy-retry-on and x-envoy-retry-grpc-on.
 const (
 	Retry5xx RetryOn = 1 << iota
 	RetryGatewayError
@@ -174,8 +177,9 @@ const (
 	RetryGRPCUnavailable
 )
 
-// ParseRetryOn reads a comma-separated list of tokens, those for HTTP and those for gRPC. A token that is not known is passed
-// over, as Envoy does; [Compile] reports it.
+// ParseRetryOn parses a comma-separated list of HTTP and gRPC retry conditions.
+// Like Envoy, it ignores unknown conditions; [Compile] reports them in its
+// notes.
 func ParseRetryOn(tokens string) RetryOn {
 	var on RetryOn
 	for tokens != "" {

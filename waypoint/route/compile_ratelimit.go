@@ -23,7 +23,8 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
-// CompileRateLimits compiles rate_limits that stand in a filter's configuration. Notes name what is left out.
+// CompileRateLimits compiles the rate_limits of a filter's configuration. The
+// notes list the settings that are ignored.
 func CompileRateLimits(list []*routev3.RateLimit, o Options) (limits []RateLimit, notes []string, err error) {
 	c := newCompiler(o)
 	for i, l := range list {
@@ -44,7 +45,9 @@ func CompileRateLimits(list []*routev3.RateLimit, o Options) (limits []RateLimit
 	return limits, c.notes, nil
 }
 
-// CompileHeaders compiles headers that a filter adds. Notes name what is left out.
+// CompileHeaders compiles the headers that a filter adds. field is the xDS
+// field name without its "_to_add" suffix. The notes list the settings that are
+// ignored.
 func CompileHeaders(
 	field string, add []*corev3.HeaderValueOption, o Options,
 ) (ops HeaderOps, notes []string, err error) {
@@ -53,8 +56,9 @@ func CompileHeaders(
 	return ops, c.notes, err
 }
 
-// rateLimits compiles the rate_limits of the message at path. An error that is errUnsupported is a reason to refuse requests: a limit
-// that is passed over would let them through.
+// compileRateLimits compiles the rate_limits of the message at path. If the
+// error wraps errUnsupported, the caller must fail closed, because ignoring a
+// limit would let requests through.
 func (c *compiler) compileRateLimits(path string, list []*routev3.RateLimit) ([]RateLimit, error) {
 	var out []RateLimit
 	for i, l := range list {
@@ -101,7 +105,8 @@ func (c *compiler) compileRateLimit(path string, l *routev3.RateLimit) (RateLimi
 	return r, wrapFieldError("limit", err)
 }
 
-// limitAction compiles one action.
+// compileLimitAction compiles one rate limit action into a function that
+// produces a descriptor entry.
 func (c *compiler) compileLimitAction(path string, a *routev3.RateLimit_Action) (limitAction, error) {
 	switch a := a.GetActionSpecifier().(type) {
 	case *routev3.RateLimit_Action_SourceCluster_:
@@ -165,7 +170,8 @@ func newMetadataAction(key string, at *metadatav3.MetadataKey, defaultValue stri
 	}
 }
 
-// metadataFinder looks a key up in the request's dynamic metadata, or in that of its route.
+// newMetadataLookup returns a function that looks up k in a request's dynamic
+// metadata, or in its route's metadata if fromRoute is true.
 func newMetadataLookup(k *metadatav3.MetadataKey, fromRoute bool) func(x *filter.Exchange) *structpb.Value {
 	namespace, path := k.GetKey(), make([]string, 0, len(k.GetPath()))
 	for _, segment := range k.GetPath() {
@@ -182,7 +188,9 @@ func newMetadataLookup(k *metadatav3.MetadataKey, fromRoute bool) func(x *filter
 	}
 }
 
-// matchAction describes the requests for which all conditions hold, or with expect_match: false the others.
+// newMatchAction returns an action that produces the entry key=value for
+// requests that match all conditions. If expect is set to false, it produces
+// the entry for all other requests instead.
 func newMatchAction[C any](
 	key, value string, expect *wrapperspb.BoolValue, conditions []C, matches func(*C, *message.Head) bool,
 ) limitAction {
@@ -228,7 +236,8 @@ func (c *compiler) compileAddressMatchAction(
 	}, nil
 }
 
-// limitOverride compiles limit; nil stays nil.
+// compileLimitOverride compiles a rate limit's limit field into a function that
+// returns the override for a request. It returns nil if the field is not set.
 func compileLimitOverride(o *routev3.RateLimit_Override) (func(*filter.Exchange) *LimitOverride, error) {
 	switch o := o.GetOverrideSpecifier().(type) {
 	case nil:
@@ -251,7 +260,7 @@ func compileLimitOverride(o *routev3.RateLimit_Override) (func(*filter.Exchange)
 	return nil, errUnsupported
 }
 
-// limitHits compiles hits_addend; nil stays nil.
+// compileHitsAddend compiles hits_addend. It returns nil if h is nil.
 func (c *compiler) compileHitsAddend(h *routev3.RateLimit_HitsAddend) (*hitsAddend, error) {
 	if h == nil {
 		return nil, nil
@@ -262,7 +271,9 @@ func (c *compiler) compileHitsAddend(h *routev3.RateLimit_HitsAddend) (*hitsAdde
 	out := &hitsAddend{fixed: h.GetNumber().GetValue(), negative: h.GetIsNegativeHits()}
 	if h.GetFormat() != "" {
 		o := c.opt.Format
-		o.Report = nil // a count that is always missing would be no limit
+		// Treat an unsupported operator as an error, because a missing count
+		// would disable the limit.
+		o.Report = nil
 		var err error
 		if out.format, err = format.Compile(h.GetFormat(), o); err != nil {
 			return nil, wrapFieldError("format", fmt.Errorf("%w (%w)", err, errUnsupported))

@@ -11,26 +11,29 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 )
 
-// HeaderMatch is a compiled HeaderMatcher.
+// A HeaderMatch is a compiled HeaderMatcher.
 type HeaderMatch struct {
-	Name                string // lower-case, or a pseudo-header
+	Name                string // lower case; may be a pseudo-header
 	Invert              bool
 	TreatMissingAsEmpty bool
 
-	joinsValues bool               // see authz.OneLine
-	wantPresent *bool              // whether the field is to be there; nil: the value counts
-	intRange    *typev3.Int64Range // that the value may be; nil: value tells
+	joinsValues bool               // see [authz.OneLine]
+	wantPresent *bool              // non-nil for a presence match
+	intRange    *typev3.Int64Range // non-nil for a range match
 	value       stringMatcher
 }
 
-// headerNamed is a HeaderMatch that knows which lines there are, and matches nothing yet.
+// newHeaderMatch returns a HeaderMatch for the named header that has no
+// condition yet. It can already read the header's values.
 func newHeaderMatch(name string) HeaderMatch {
 	return HeaderMatch{Name: name, joinsValues: authz.OneLine(name)}
 }
 
-// Match tells whether the head's fields of that name match: one line does, or with Invert none does. Fields that Envoy keeps on one
-// line count as one, their lines joined by commas; that joining is the only thing that allocates here. As in Envoy a field that is not
-// there matches no value, inverted or not, unless it counts as empty.
+// Match reports whether any value of the header matches in h or, if Invert is
+// set, whether none does. For headers that Envoy stores on one line, the values
+// are first joined with commas, which is the only case that allocates. As in
+// Envoy, a missing header fails a value match even if it is inverted, unless
+// TreatMissingAsEmpty is set.
 func (m *HeaderMatch) Match(h *message.Head) bool {
 	v, ok := m.nthValue(h, 0)
 	if m.wantPresent != nil {
@@ -61,7 +64,8 @@ func (m *HeaderMatch) nthValue(h *message.Head, i int) (string, bool) {
 	return h.Nth(m.Name, i)
 }
 
-// joined is what Envoy has of a field on one line: empty values are left out with their commas.
+// joinedValues returns the header's non-empty values joined with commas, as
+// Envoy stores them.
 func (m *HeaderMatch) joinedValues(h *message.Head) string {
 	var all strings.Builder
 	for i := 0; ; i++ {
@@ -79,12 +83,13 @@ func (m *HeaderMatch) joinedValues(h *message.Head) string {
 	}
 }
 
-// matches tests one value.
+// matchesValue reports whether the single header value v matches, ignoring
+// Invert.
 func (m *HeaderMatch) matchesValue(v string) bool {
 	if m.intRange != nil {
-		v = strings.Trim(v, " \t") // as Envoy
+		v = strings.Trim(v, " \t") // as in Envoy
 		if strings.Trim(v, "+-0123456789") != "" {
-			return false // without an error value for each text that is no number
+			return false // avoids allocating a ParseInt error
 		}
 		n, err := strconv.ParseInt(v, 10, 64)
 		return err == nil && m.intRange.GetStart() <= n && n < m.intRange.GetEnd()
@@ -92,10 +97,12 @@ func (m *HeaderMatch) matchesValue(v string) bool {
 	return m.value.match(v)
 }
 
-// QueryMatch is a compiled QueryParameterMatcher. Names and values compare as they were sent: nothing is decoded.
+// A QueryMatch is a compiled QueryParameterMatcher. Routes compare names and
+// values as they were sent, without decoding.
 type QueryMatch struct {
 	Name string
-	// value is nil if it is enough that the parameter is there. present_match: false asks for that too, as in Envoy.
+	// value is nil if the parameter only has to be present. As in Envoy,
+	// present_match: false also requires it to be present.
 	value *stringMatcher
 }
 
@@ -104,10 +111,12 @@ func (m *QueryMatch) match(h *message.Head, read func(string) string) bool {
 	return ok && (m.value == nil || m.value.match(v))
 }
 
-// matchDecoded is for rate limits.
+// matchDecoded is like match, but percent-decodes the query, as rate limit
+// actions do.
 func (m *QueryMatch) matchDecoded(h *message.Head) bool { return m.match(h, message.PercentDecode) }
 
-// CookieMatch is a compiled CookieMatcher. A cookie that is not there does not match, and does if inverted.
+// A CookieMatch is a compiled CookieMatcher. A missing cookie matches only if
+// Invert is set.
 type CookieMatch struct {
 	Name   string
 	Invert bool
@@ -119,7 +128,7 @@ func (m *CookieMatch) match(h *message.Head) bool {
 	return (ok && m.value.match(v)) != m.Invert
 }
 
-// MetadataMatch is a compiled MetadataMatcher over dynamic metadata.
+// A MetadataMatch is a compiled MetadataMatcher for dynamic metadata.
 type MetadataMatch struct {
 	Namespace string
 	Path      []string
@@ -127,10 +136,13 @@ type MetadataMatch struct {
 	value     valuePredicate
 }
 
-// valueTest is a compiled ValueMatcher. It is given nil for what is absent; no test holds then.
+// A valuePredicate is a compiled ValueMatcher. It is called with nil for a
+// missing value, and then returns false.
 type valuePredicate func(*structpb.Value) bool
 
-// Match tests the value that lookup finds; nil is an absent one, and so is all if lookup is nil.
+// Match reports whether the value that lookup returns for the matcher's
+// namespace and path matches. The value is treated as missing if lookup is nil
+// or returns nil.
 func (m *MetadataMatch) Match(lookup func(namespace string, path ...string) *structpb.Value) bool {
 	var v *structpb.Value
 	if lookup != nil {

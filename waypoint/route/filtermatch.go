@@ -9,16 +9,18 @@ import (
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 )
 
-// Names is a compiled ListStringMatcher, by which a filter chooses headers. The zero value matches none.
+// A NameMatcher is a compiled ListStringMatcher, which filters use to select
+// headers by name. The zero value matches nothing.
 type NameMatcher struct{ patterns []stringMatcher }
 
-// CompileNames compiles the patterns of a filter's configuration. An error names the one that is at fault.
+// CompileNameMatcher compiles the patterns in m. An error identifies the
+// invalid pattern.
 func CompileNameMatcher(m *matcherv3.ListStringMatcher) (n NameMatcher, err error) {
 	n.patterns, err = compileList("patterns", m.GetPatterns(), compileStringMatcher)
 	return n, err
 }
 
-// Match tells whether one of the patterns has the name.
+// Match reports whether any pattern matches name.
 func (n *NameMatcher) Match(name string) bool {
 	for i := range n.patterns {
 		if n.patterns[i].match(name) {
@@ -28,11 +30,12 @@ func (n *NameMatcher) Match(name string) bool {
 	return false
 }
 
-// Empty tells whether there are no patterns.
+// IsEmpty reports whether the matcher has no patterns.
 func (n *NameMatcher) IsEmpty() bool { return len(n.patterns) == 0 }
 
-// CompileMatch compiles the RouteMatch of a filter's rule: path, headers and query parameters. As in Envoy, it has no other conditions;
-// notes name those that are set.
+// CompileFilterMatch compiles a RouteMatch that is used in a filter's rule. As
+// in Envoy, only the path, header and query parameter conditions apply. The
+// notes list any other conditions that are set.
 func CompileFilterMatch(m *routev3.RouteMatch) (out *Match, notes []string, err error) {
 	if err := m.Validate(); err != nil {
 		return nil, nil, err
@@ -62,7 +65,8 @@ func CompileFilterMatch(m *routev3.RouteMatch) (out *Match, notes []string, err 
 	return out, notes, errors.Join(c.routeErr, err)
 }
 
-// Matches tells whether the request is one that the rule is for.
+// Matches reports whether the request h satisfies m. It is meant for matches
+// from [CompileFilterMatch].
 func (m *Match) Matches(h *message.Head) bool {
 	return m.matches(&Request{Head: h}, trimQuery(h.Path))
 }

@@ -38,7 +38,8 @@ func TestNameMatcher(t *testing.T) {
 	}
 }
 
-// The rule of a filter looks at path, headers and query, and at nothing else.
+// TestCompileFilterMatch verifies that a filter's rule matches only on the
+// path, headers and query.
 func TestCompileFilterMatch(t *testing.T) {
 	m, _, err := CompileFilterMatch(filtertest.ParseJSON(t, &routev3.RouteMatch{},
 		`{"path": "/a", "case_sensitive": false, "headers": [{"name": "x-a"}], "query_parameters": [{"name": "q"}], "grpc": {}}`))
@@ -69,7 +70,9 @@ func TestCompileFilterMatch(t *testing.T) {
 	}
 }
 
-// A filter that merges its configurations gets them from the least specific on. What is for no filter leaves no entry.
+// TestFilterConfigsOfAllScopes verifies that per-route configurations are
+// returned least specific first, and that entries for absent filters are
+// dropped.
 func TestFilterConfigsOfAllScopes(t *testing.T) {
 	cors := func(methods string) string {
 		return `typed_per_filter_config: {other: {"@type": type.googleapis.com/google.protobuf.Duration, value: 1s},

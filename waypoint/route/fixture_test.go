@@ -27,16 +27,19 @@ import (
 
 var rewriteFixtures = flag.Bool("rewrite", false, "write what came out into testdata instead of comparing")
 
-// TestFixtures runs testdata/*.txt. A file begins with prose ("#"), then blocks: "== config" is a route configuration in YAML,
-// "== notes" or "== error" what Compile says about it, "== request" a request, "== want" what becomes of it.
+// TestFixtures runs testdata/*.txt. Lines that start with "#" are comments. "==
+// config" starts a route configuration in YAML, and "== notes" or "== error"
+// holds the expected result of Compile. "== request" starts a request, and "==
+// want" holds its expected outcome.
 //
-// A request is "METHOD scheme://authority/path", then fields, then directives:
+// A request is "METHOD scheme://authority/path", followed by headers and
+// directives:
 //
-//	@metadata NAMESPACE JSON   dynamic metadata
-//	@random N                  the number that decides about fractions, and about weights
-//	@cert                      the client showed a certificate
-//	@filter NAME               show the filter's configuration for the route
-//	@response STATUS           show this response, whose fields follow, as the client gets it
+//	@metadata NAMESPACE JSON  set dynamic metadata
+//	@random N                 set the random number for fractions and weights
+//	@cert                     the client presented a certificate
+//	@filter NAME              show the filter's per-route configuration
+//	@response STATUS          show this response, whose headers follow, as the client receives it
 func TestFixtures(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
@@ -133,7 +136,7 @@ func parseYAML(t testing.TB, text string) *routev3.RouteConfiguration {
 	return rc
 }
 
-// testOptions know one filter, cors.
+// testOptions returns Options for a chain whose only filter is cors.
 func testOptions() Options {
 	return Options{CompilePerRoute: func(_, _ string, config *anypb.Any) (any, error) {
 		var cors corsv3.CorsPolicy
@@ -155,7 +158,8 @@ func compileYAML(t testing.TB, text string) (*Config, []string, error) {
 	return cfg, notes, err
 }
 
-// play sends a request through the configuration and describes what happens.
+// simulateRequest routes the request in b through cfg and returns a description
+// of the outcome.
 func simulateRequest(t testing.TB, cfg *Config, b fixtureBlock) string {
 	var req, resp message.Head
 	r := &Request{Head: &req, Random: 1 << 32}
@@ -194,7 +198,9 @@ func simulateRequest(t testing.TB, cfg *Config, b fixtureBlock) string {
 			if err != nil {
 				t.Fatal(err)
 			}
-			r.Random, random = n+1_000_000, n // 0 would mean "draw"; all denominators divide a million
+			// Zero would generate a new number. Every denominator divides a
+			// million, so the offset is harmless.
+			r.Random, random = n+1_000_000, n
 		case word == "@cert":
 			r.HasClientCert = true
 		case word == "@filter":
@@ -248,7 +254,8 @@ func simulateRequest(t testing.TB, cfg *Config, b fixtureBlock) string {
 	return strings.Join(out, "\n")
 }
 
-// unquote reads a value in Go quotes, for what does not show.
+// unquote returns v without its Go string quotes, if it has any. Fixtures use
+// quotes for invisible characters.
 func unquote(v string) string {
 	if u, err := strconv.Unquote(v); err == nil && strings.HasPrefix(v, `"`) {
 		return u
@@ -267,7 +274,8 @@ func formatHeaders(h *message.Head) (out []string) {
 	return out
 }
 
-// TestSamples compiles the route configurations that a real istiod has sent, and routes a request by each.
+// TestSamples compiles route configurations captured from a real istiod, and
+// routes a request through each.
 func TestSamples(t *testing.T) {
 	data, err := os.ReadFile("testdata/istiod.json")
 	if err != nil {

@@ -13,18 +13,22 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// Hash is the request's hash for RING_HASH and MAGLEV: of what the policies name, combined as Envoy combines them, so that two
-// proxies pick the same endpoint. false: no policy found anything, and the balancer should pick as if there were none.
+// Hash returns the request's hash for the RING_HASH and MAGLEV load balancers.
+// It combines the hash policies as Envoy does, so that both proxies pick the
+// same endpoint. It returns false if no policy found a value; the load balancer
+// should then act as if there were no policy.
 //
-// newCookie is asked for the value of a cookie which the client does not have and the policy wants made. The caller sends it with the response, as
-// [HashPolicy.SetCookie] writes it.
+// newCookie is called to generate the value of a cookie that the client lacks
+// and that a policy wants to create. The caller must send that cookie in the
+// response; see [HashPolicy.SetCookie].
 func (f *Forward) Hash(h *message.Head, source netip.Addr, newCookie func(*HashPolicy) string) (uint64, bool) {
 	var hash uint64
 	found := false
 	for i := range f.HashPolicies {
 		p := &f.HashPolicies[i]
 		if v, ok := p.hash(h, source, newCookie); ok {
-			// Turning the old value keeps two equal policies from cancelling each other out.
+			// Rotate the old value so that two equal policies do not cancel
+			// each other out.
 			hash = (hash<<1 | hash>>63) ^ v
 			found = true
 		}
@@ -35,7 +39,8 @@ func (f *Forward) Hash(h *message.Head, source netip.Addr, newCookie func(*HashP
 	return hash, found
 }
 
-// HashAddress is the hash of a source address: of its text, as in Envoy.
+// HashAddress returns the hash of the source address a. As in Envoy, it hashes
+// the address's string form.
 func HashAddress(a netip.Addr) uint64 { return xxhash.Sum64String(a.Unmap().WithZone("").String()) }
 
 func (p *HashPolicy) hash(h *message.Head, source netip.Addr, newCookie func(*HashPolicy) string) (uint64, bool) {
@@ -59,7 +64,8 @@ func (p *HashPolicy) hash(h *message.Head, source netip.Addr, newCookie func(*Ha
 	}
 }
 
-// hashHeader hashes the lines of a field in sorted order, each with the hash of those before it as its seed.
+// hashHeader hashes the values of the policy's header in sorted order, seeding
+// each hash with the previous one. It returns false if the header is missing.
 func (p *HashPolicy) hashHeader(h *message.Head) (uint64, bool) {
 	var buf [4]string
 	values := buf[:0]
@@ -89,13 +95,15 @@ func (p *HashPolicy) hashHeader(h *message.Head) (uint64, bool) {
 	return hash, true
 }
 
-// CookieValue is the value of a new affinity cookie. Like Envoy's it is the same for all requests of a connection, so that
-// requests which race on it agree.
+// CookieValue returns the value for a new affinity cookie. As in Envoy, the
+// value is the same for all requests on a connection, so that concurrent
+// requests agree.
 func CookieValue(remote, local netip.AddrPort) string {
 	return fmt.Sprintf("%016x", xxhash.Sum64String(remote.String()+local.String()))
 }
 
-// SetCookie is the Set-Cookie field that gives the client a value for the policy's cookie.
+// SetCookie returns the Set-Cookie header value that sets the policy's cookie
+// to value.
 func (p *HashPolicy) SetCookie(value string) string {
 	var b strings.Builder
 	b.WriteString(p.Cookie + `="` + value + `"`)

@@ -9,26 +9,31 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// hostTable finds a virtual host by authority: exact domain, then the longest suffix wildcard ("*.a"), then the longest prefix
-// wildcard ("a.*"), then "*". A wildcard stands for at least one character.
+// A hostTable finds a virtual host by authority. It tries the exact domain,
+// then the longest suffix wildcard ("*.a"), then the longest prefix wildcard
+// ("a.*"), and finally "*". A wildcard matches at least one character.
 type hostTable struct {
 	exact    map[string]*VirtualHost
 	suffix   []wildcardGroup // by length, longest first
 	prefix   []wildcardGroup
 	catchAll *VirtualHost
-	// ignorePort is ignore_port_in_host_matching: else "a:80" is another host than "a".
+	// ignorePort is ignore_port_in_host_matching. If it is false, "a:80" and
+	// "a" are different hosts.
 	ignorePort bool
-	// header is vhost_header: it is looked at instead of the authority.
+	// vhostHeader, if not empty, names a header to match instead of the
+	// authority (vhost_header).
 	vhostHeader string
 }
 
-// wildcards are the domains whose fixed part has one length.
+// A wildcardGroup holds the wildcard domains whose fixed part has a given
+// length.
 type wildcardGroup struct {
 	length int
 	hosts  map[string]*VirtualHost
 }
 
-// add enters a domain.
+// add maps domain to the virtual host v. It returns an error if the domain is
+// already in the table.
 func (t *hostTable) add(domain string, v *VirtualHost) error {
 	d := strings.ToLower(domain)
 	ok := true
@@ -69,22 +74,23 @@ func addWildcard(list []wildcardGroup, fixed string, v *VirtualHost) ([]wildcard
 	return list, true
 }
 
-// find looks a request's virtual host up; nil: no domain matches.
+// find returns the virtual host for the request h, or nil if no domain matches.
 func (t *hostTable) find(h *message.Head) *VirtualHost {
 	if len(t.exact) == 0 && len(t.suffix) == 0 && len(t.prefix) == 0 {
-		return t.catchAll // all that istiod sends to waypoints
+		return t.catchAll // always the case for istiod's waypoint routes
 	}
 	name := h.Authority
 	if t.vhostHeader != "" {
 		var ok bool
 		if name, ok = h.Get(t.vhostHeader); !ok {
-			return nil // not even "*": Envoy wants that field
+			return nil // Envoy requires the header, even for "*"
 		}
 	}
 	if i := portStart(name); t.ignorePort && i >= 0 {
 		name = name[:i]
 	}
-	// A host name has at most 253 characters (RFC 1035), and a port has 5; more than that is put on the heap.
+	// A host name has at most 253 characters (RFC 1035), and a port has 5.
+	// Longer values spill to the heap.
 	var buf [264]byte
 	host := buf[:0]
 	for i := 0; i < len(name); i++ {
@@ -110,7 +116,8 @@ func (t *hostTable) find(h *message.Head) *VirtualHost {
 	return t.catchAll
 }
 
-// portStart is the index of the colon before the port, or -1. An IPv6 address has brackets around its own colons.
+// portStart returns the index of the colon before the port in host, or -1 if
+// there is no port. It ignores colons inside the brackets of an IPv6 address.
 func portStart(host string) int {
 	i := strings.LastIndexByte(host, ':')
 	if i >= 0 && strings.LastIndexByte(host, ']') < i {

@@ -7,24 +7,30 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// finder finds the routes that a request may match, where a virtual host has many: thousands of tenants may have one each, told apart by a header or by
-// the path's beginning. It only chooses which routes are tried, and keeps their order: the first that matches is the request's, as without it.
+// A routeIndex narrows down the routes that a request may match in a virtual
+// host with many routes. For example, thousands of tenants may each have a
+// route, distinguished by a header or a path prefix. The index only selects
+// which routes are tried, and keeps their order, so the result is the same as
+// with a linear search.
 //
-// Off each route the rarest text is read that a request must have somewhere: all of a value, or its beginning.
+// Each route is indexed by the rarest literal that it requires of a request,
+// either as a whole value or as a prefix.
 type routeIndex struct {
 	routes     []*Route
 	attributes []attributeIndex
-	unindexed  []int32 // routes that want no such text
+	unindexed  []int32 // routes that are always tried
 }
 
 const (
-	// worthwhile is how many routes it takes for a finder to be faster than trying them.
+	// minIndexedRoutes is the number of routes from which an index is faster
+	// than a linear search.
 	minIndexedRoutes = 16
-	// maxPlaces bounds what is looked up for each request. Routes that want a text elsewhere are tried one by one.
+	// maxIndexedAttributes limits the number of attributes looked up for each
+	// request. Routes that would need a further attribute are left unindexed.
 	maxIndexedAttributes = 16
 )
 
-// placeKind is where in a request a text is.
+// An attributeKind is the part of a request in which a literal is looked up.
 type attributeKind uint8
 
 const (
@@ -33,25 +39,28 @@ const (
 	attrQuery
 )
 
-// key is a text that a request must have to match a route.
+// An indexKey is a literal that a request must contain to match a route.
 type indexKey struct {
 	kind    attributeKind
-	name    string // of the header or parameter
-	exact   bool   // all of the value; else its beginning
+	name    string // header or query parameter name
+	exact   bool   // false if literal is only a prefix
 	literal string
 }
 
-// place has the routes that want a text there. They are found by its hash, without regard to case: whoever has another text with the same
-// hash is tried in vain.
+// An attributeIndex holds the routes that require a literal in one request
+// attribute, such as the path or a particular header. Routes are found by a
+// case-insensitive hash of the literal, so a collision only causes an extra
+// route to be tried.
 type attributeIndex struct {
 	kind   attributeKind
-	header HeaderMatch // whose value is looked at
+	header HeaderMatch // reads the header's values
 	name   string
 
 	exact, prefix literalTable
 }
 
-// table finds routes, by number, for texts whose lengths are known.
+// A literalTable maps the hashes of literals to route positions, and records
+// which literal lengths occur.
 type literalTable struct {
 	lengths      []int // ascending
 	routesByHash map[uint64][]int32
@@ -101,7 +110,7 @@ func (x *routeIndex) attributeFor(k indexKey) *attributeIndex {
 	return &x.attributes[len(x.attributes)-1]
 }
 
-// keys lists the texts that a request must have.
+// indexKeys returns the literals that a request must contain to satisfy m.
 func (m *Match) indexKeys() (all []indexKey) {
 	add := func(kind attributeKind, name string, t *stringMatcher) {
 		if t.prefix != "" {
@@ -127,7 +136,8 @@ func (m *Match) indexKeys() (all []indexKey) {
 	return all
 }
 
-// The hash is FNV-1a of 64 bits: that of each beginning is known on the way.
+// The index uses 64-bit FNV-1a, which yields the hash of every prefix while
+// hashing a value.
 const (
 	fnvOffset = 14695981039346656037
 	fnvPrime  = 1099511628211
@@ -149,7 +159,8 @@ func (t *literalTable) add(text string, route int32) {
 	t.routesByHash[hash] = append(t.routesByHash[hash], route)
 }
 
-// find returns the first route that matches.
+// find returns the first route that matches r, or nil if there is none. path is
+// the request's path without its query.
 func (x *routeIndex) find(r *Request, path string) *Route {
 	var memory [16][]int32
 	lists := append(memory[:0], x.unindexed)
@@ -174,7 +185,8 @@ func (x *routeIndex) find(r *Request, path string) *Route {
 	}
 }
 
-// candidates appends the lists of routes that want what the request has here.
+// appendCandidates appends to lists the route lists that are indexed under the
+// request's values for this attribute.
 func (p *attributeIndex) appendCandidates(h *message.Head, path string, lists [][]int32) [][]int32 {
 	switch p.kind {
 	case attrPath:
@@ -199,7 +211,8 @@ func (p *attributeIndex) appendCandidates(h *message.Head, path string, lists []
 	return lists
 }
 
-// look appends the lists for a value. It reads no more of it than the longest text that is wanted.
+// appendForValue appends to lists the route lists whose literal equals v or is
+// a prefix of it. It reads no more of v than the longest indexed literal.
 func (p *attributeIndex) appendForValue(v string, lists [][]int32) [][]int32 {
 	_, known := slices.BinarySearch(p.exact.lengths, len(v))
 	lengths := p.prefix.lengths

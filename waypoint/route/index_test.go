@@ -11,7 +11,6 @@ import (
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 )
 
-// However many routes there are, and whatever tells them apart, the first that matches is the request's.
 func TestIndexReturnsFirstMatchingRoute(t *testing.T) {
 	var b strings.Builder
 	b.WriteString("name: many\nvirtual_hosts:\n- name: v\n  domains: [\"*\"]\n  routes:\n")
@@ -67,7 +66,8 @@ func TestIndexReturnsFirstMatchingRoute(t *testing.T) {
 	}
 }
 
-// Of many routes only those are tried whose rarest text the request has.
+// TestIndexNarrowsCandidates verifies that only the routes whose rarest literal
+// occurs in the request are tried.
 func TestIndexNarrowsCandidates(t *testing.T) {
 	for match, h := range map[string]*message.Head{
 		`path: /p%d`:                      newRequest("h", "/p12"),
@@ -94,7 +94,8 @@ func TestIndexNarrowsCandidates(t *testing.T) {
 	}
 }
 
-// Routes may want more headers than the finder looks at, and a header may have many lines.
+// TestIndexWithTooManyHeaders verifies matching when routes use more headers
+// than the index covers, and when a header has many values.
 func TestIndexWithTooManyHeaders(t *testing.T) {
 	var b strings.Builder
 	for i := range 2 * maxIndexedAttributes {
@@ -121,7 +122,8 @@ func TestIndexWithTooManyHeaders(t *testing.T) {
 	}
 }
 
-// The finder chooses which routes are tried; trying all of them says what has to come of it.
+// TestIndexMatchesLinearSearch verifies, for random routes and requests, that
+// the index selects the same route as trying every route in order.
 func TestIndexMatchesLinearSearch(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	pick := func(of ...string) string { return of[random.IntN(len(of))] }
@@ -190,7 +192,8 @@ func TestIndexMatchesLinearSearch(t *testing.T) {
 	}
 }
 
-// One route for each of many tenants, told apart by a header.
+// BenchmarkRoutesByHeader measures matching when each of many tenants has a
+// route that is selected by a header.
 func BenchmarkRoutesByHeader(b *testing.B) {
 	for _, n := range []int{50, 500, 5000} {
 		var y strings.Builder
@@ -215,7 +218,8 @@ func BenchmarkRoutesByHeader(b *testing.B) {
 	}
 }
 
-// Each of many routes has a regular expression for the same field, of 50 KB, and none of them matches.
+// BenchmarkRoutesByRegex measures matching when many routes test the same 50 KB
+// header with regular expressions, none of which match.
 func BenchmarkRoutesByRegex(b *testing.B) {
 	for _, n := range []int{5, 50, 500} {
 		var y strings.Builder

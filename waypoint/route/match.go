@@ -12,53 +12,61 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 )
 
-// PathKind is how a route matches paths.
+// A PathKind specifies how a route matches the request path.
 type PathKind uint8
 
 // The kinds of RouteMatch.path_specifier.
 const (
-	// PathAny matches every request, one without a path included. No route has it but one that stands for a virtual host
-	// that is refused.
+	// PathAny matches every request, even one without a path. Only routes that
+	// fail closed use it.
 	PathAny PathKind = iota
 	PathPrefix
 	PathExact
 	PathRegex
-	// PathSeparatedPrefix ends at the path's end or at a "/".
+	// PathSeparatedPrefix matches a prefix that is followed by "/" or by the
+	// end of the path.
 	PathSeparatedPrefix
-	// PathConnect is connect_matcher: the method CONNECT.
+	// PathConnect is connect_matcher, which matches CONNECT requests.
 	PathConnect
 )
 
-// Match is a compiled RouteMatch: all of it must match.
+// A Match is a compiled RouteMatch. A request must satisfy all of its
+// conditions.
 type Match struct {
 	Kind PathKind
-	// Path is the text of PathPrefix, PathExact, PathSeparatedPrefix, and the source of PathRegex.
+	// Path is the string to match, or the regular expression's source if Kind
+	// is PathRegex.
 	Path string
-	// IgnoreCase is the opposite of case_sensitive; an expression has its own flags.
+	// IgnoreCase is the inverse of case_sensitive. It does not affect a regular
+	// expression, which has its own flags.
 	IgnoreCase bool
 	Headers    []HeaderMatch
 	Query      []QueryMatch
 	Cookies    []CookieMatch
 	Metadata   []*MetadataMatch
-	// GRPC: only gRPC requests.
+	// GRPC restricts the match to gRPC requests.
 	GRPC bool
-	// Fraction is runtime_fraction's default value: this part of the requests. nil: all.
+	// Fraction, if non-nil, restricts the match to a fraction of the requests.
+	// It is the default value of runtime_fraction.
 	Fraction *Fraction
-	// Presented and Validated are tls_context's; nil: any.
+	// CertPresented and CertValidated are the client certificate conditions of
+	// tls_context. Nil matches any request.
 	CertPresented, CertValidated *bool
 
 	regex stringMatcher
 }
 
-// Fraction is a FractionalPercent.
+// A Fraction is a compiled FractionalPercent.
 type Fraction struct{ Numerator, Denominator uint32 }
 
-// Has tells whether a request with this random number is in that part of them.
+// Includes reports whether a request with the given random number falls within
+// the fraction.
 func (f Fraction) Includes(random uint64) bool {
 	return random%uint64(f.Denominator) < uint64(f.Numerator)
 }
 
-// matches tells whether the route is the request's. path is the part that routes match, see beforeQuery.
+// matches reports whether r satisfies all conditions of m. path is the
+// request's path without its query; see [trimQuery].
 func (m *Match) matches(r *Request, path string) bool {
 	h := r.Head
 	if !m.matchesPath(h, path) {
@@ -104,7 +112,8 @@ func (m *Match) matchesPath(h *message.Head, path string) bool {
 	case PathConnect:
 		return h.Method == http.MethodConnect
 	}
-	if h.Path == "" { // CONNECT: as in Envoy, no other matcher is for it
+	// As in Envoy, the other matchers never match a CONNECT request.
+	if h.Path == "" {
 		return false
 	}
 	switch m.Kind {
@@ -126,10 +135,15 @@ func (m *Match) hasPrefix(path string) bool {
 	return strings.HasPrefix(path, m.Path)
 }
 
-// matched is how many bytes of a path prefix_rewrite replaces: what the route has matched. An expression has matched all before the query.
+// matchedPrefixLen returns the number of bytes of path that the route matched,
+// which prefix_rewrite replaces. A regular expression matches everything before
+// the query.
 //
-// false: the path does not begin with what was matched, and stays as it is. A filter has changed it and did not have it routed again, or
-// parameters stand between (ignore_path_parameters_in_path_matching): Envoy does not rewrite /a;v=1/b that matched /a/b.
+// It returns false if path does not begin with the matched prefix, in which
+// case the path must not be rewritten. This happens if a filter changed the
+// path without rerouting, or if path parameters intervene
+// (ignore_path_parameters_in_path_matching). For example, Envoy does not
+// rewrite /a;v=1/b after it matched /a/b.
 func (m *Match) matchedPrefixLen(path string) (int, bool) {
 	switch m.Kind {
 	case PathPrefix, PathExact, PathSeparatedPrefix:
@@ -139,7 +153,7 @@ func (m *Match) matchedPrefixLen(path string) (int, bool) {
 	}
 }
 
-// beforeQuery is a path without its query and fragment.
+// trimQuery returns path without its query and fragment.
 func trimQuery(path string) string {
 	if i := strings.IndexAny(path, "?#"); i >= 0 {
 		return path[:i]
@@ -147,26 +161,32 @@ func trimQuery(path string) string {
 	return path
 }
 
-// isGRPC tells whether the content type is application/grpc, perhaps with a suffix.
+// isGRPC reports whether the content type of h is application/grpc, with or
+// without a "+" suffix.
 func isGRPC(h *message.Head) bool {
 	rest, ok := strings.CutPrefix(h.Fields.Value(header.ContentType), "application/grpc")
 	return ok && (rest == "" || rest[0] == '+')
 }
 
-// Request is what routes match on.
+// A Request holds the request attributes that routes match on.
 type Request struct {
 	Head *message.Head
-	// Metadata reads the request's dynamic metadata (JWT claims); nil: there is none.
+	// Metadata looks up the request's dynamic metadata, such as JWT claims. It
+	// may be nil.
 	Metadata func(namespace string, path ...string) *structpb.Value
-	// ClientCert: the connection that carries the request is TLS and its client has shown a certificate that was verified.
-	// Inside a tunnel it never is, for Envoy neither: there the tunnel is the connection.
+	// HasClientCert is true if the request's connection uses TLS and the client
+	// presented a verified certificate. It is always false inside a tunnel, as
+	// in Envoy, because the tunnel is then the connection.
 	HasClientCert bool
-	// Random decides about runtime_fraction, for all routes of a request alike, as in Envoy. 0: it is drawn when first needed.
+	// Random is the number that runtime_fraction is evaluated against. As in
+	// Envoy, all routes use the same number for a request. If it is 0, it is
+	// generated on first use.
 	Random uint64
 }
 
-// Match finds the request's route: its virtual host by authority, then the first route that matches. nil: there is none, which
-// is a 404. It does not allocate, but for header matches on fields whose lines are joined, and for path parameters that are taken off.
+// Match returns the first route that matches r in the virtual host for its
+// authority. It returns nil if there is none, which results in a 404. It
+// allocates only to join header values and to strip path parameters.
 func (c *Config) Match(r *Request) *Route {
 	v := c.hosts.find(r.Head)
 	if v == nil {
@@ -190,7 +210,8 @@ func (c *Config) Match(r *Request) *Route {
 	return nil
 }
 
-// wantsTLS applies require_tls, which looks at x-forwarded-proto.
+// shouldRedirectToTLS reports whether require_tls redirects the request h,
+// based on its x-forwarded-proto header.
 func (v *VirtualHost) shouldRedirectToTLS(h *message.Head) bool {
 	if proto, _ := h.Get("x-forwarded-proto"); proto == "https" {
 		return false
@@ -202,7 +223,7 @@ func (v *VirtualHost) shouldRedirectToTLS(h *message.Head) bool {
 	return true
 }
 
-// draw returns the request's random number.
+// randomValue returns the request's random number, generating it on first use.
 func (r *Request) randomValue() uint64 {
 	for r.Random == 0 {
 		r.Random = rand.Uint64()
@@ -210,8 +231,9 @@ func (r *Request) randomValue() uint64 {
 	return r.Random
 }
 
-// Choose picks a destination by weight; one of weight zero is never picked. random is evenly distributed. There must be
-// Clusters.
+// PickCluster selects a destination cluster by weight. It never selects a
+// cluster of weight zero. random must be uniformly distributed, and f.Clusters
+// must not be empty.
 func (f *Forward) PickCluster(random uint64) *WeightedCluster {
 	if len(f.Clusters) == 1 {
 		return &f.Clusters[0]
@@ -226,10 +248,12 @@ func (f *Forward) PickCluster(random uint64) *WeightedCluster {
 	panic("route: TotalWeight is not the sum of the weights")
 }
 
-// Host returns the virtual host in which [Config.Match] looks for a request's route; nil: no domain matches.
+// FindVirtualHost returns the virtual host that [Config.Match] searches for the
+// request h, or nil if no domain matches.
 func (c *Config) FindVirtualHost(h *message.Head) *VirtualHost { return c.hosts.find(h) }
 
-// ForPath returns the first route that is for the request's path, whatever else it wants of the request; nil: there is none.
+// FindRouteByPath returns the first route whose path condition matches the
+// request h, ignoring all other conditions. It returns nil if there is none.
 func (v *VirtualHost) FindRouteByPath(h *message.Head) *Route {
 	path := trimQuery(h.Path)
 	if v.Config.IgnorePathParameters {
@@ -243,7 +267,8 @@ func (v *VirtualHost) FindRouteByPath(h *message.Head) *Route {
 	return nil
 }
 
-// PathText says for which paths the route is: "/cart", "/cart*", "/cart/*", or an expression.
+// DescribePath returns the path condition in readable form, such as "/cart",
+// "/cart*", "/cart/*" or "regex /cart.*".
 func (m *Match) DescribePath() string {
 	switch m.Kind {
 	case PathAny:

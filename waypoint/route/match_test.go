@@ -11,7 +11,8 @@ import (
 	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 )
 
-// large has virtual hosts of all kinds, and routes with all conditions that istiod can send.
+// newLargeConfig returns a configuration with every kind of virtual host
+// domain, and routes with every condition that istiod can send.
 func newLargeConfig(t testing.TB) *Config {
 	var b strings.Builder
 	b.WriteString("name: large\nvirtual_hosts:\n")
@@ -58,7 +59,6 @@ func TestMatchDoesNotAllocate(t *testing.T) {
 	}
 }
 
-// Constant header values cost nothing either.
 func TestConstantHeadersDoNotAllocate(t *testing.T) {
 	r := compileOneRoute(t,
 		`request_headers_to_add: [{header: {key: x-a, value: v}, append_action: OVERWRITE_IF_EXISTS_OR_ADD}],
@@ -89,7 +89,8 @@ func TestHeaderRangeMatch(t *testing.T) {
 	}
 }
 
-// Who explains a 404 asks which route is for the path, and for which paths the others are.
+// TestFindRouteByPath verifies the path-only lookup and the path descriptions
+// that are used to explain a 404.
 func TestFindRouteByPath(t *testing.T) {
 	cfg, _, err := compileYAML(t,
 		`{ignore_path_parameters_in_path_matching: true, virtual_hosts: [{name: v, domains: [h], routes: [
@@ -117,7 +118,8 @@ func TestFindRouteByPath(t *testing.T) {
 	}
 }
 
-// A request without a random number gets one, and keeps it for all routes.
+// TestRandomValueIsGeneratedOnce verifies that a request without a random
+// number receives one and keeps it for all routes.
 func TestRandomValueIsGeneratedOnce(t *testing.T) {
 	cfg := newLargeConfig(t)
 	r := &Request{Head: newRequest("h", "/")}
@@ -128,7 +130,8 @@ func TestRandomValueIsGeneratedOnce(t *testing.T) {
 	}
 }
 
-// A response has one status, and a request none.
+// TestStatusHeaderMatch verifies that :status has one value in a response and
+// none in a request.
 func TestStatusHeaderMatch(t *testing.T) {
 	m := newHeaderMatch(":status")
 	m.value = exactMatcher("503")
@@ -139,7 +142,8 @@ func TestStatusHeaderMatch(t *testing.T) {
 	}
 }
 
-// FuzzMatch: whatever a client sends, nothing panics; a route that is found does match, and what is sent on is well-formed.
+// FuzzMatch verifies that no request causes a panic, and that redirect
+// locations and rewritten requests are well-formed.
 func FuzzMatch(f *testing.F) {
 	var configs []*Config
 	for _, name := range []string{"hosts", "paths", "conditions", "rewrites", "headers", "redirects"} {
@@ -161,7 +165,7 @@ func FuzzMatch(f *testing.F) {
 	f.Add("POST", "*.example", "/\xff;?#", "content-type", "application/grpc+", "x")
 	f.Fuzz(func(t *testing.T, method, authority, path, name, first, second string) {
 		if path != "" && path[0] != '/' || name == "" {
-			return // the codec or the exchange has refused it
+			return // rejected before routing
 		}
 		for _, cfg := range configs {
 			h := &message.Head{Method: method, Scheme: "http", Authority: authority, Path: path}
@@ -216,7 +220,8 @@ func BenchmarkMatch(b *testing.B) {
 	}
 }
 
-// BenchmarkApplyRequest is what nearly all requests of a waypoint meet: no header operation and no rewrite.
+// BenchmarkApplyRequest measures the common case of a route without header
+// operations or rewrites.
 func BenchmarkApplyRequest(b *testing.B) {
 	r := compileOneRoute(b, `route: {cluster: c}`)
 	h, rec := newRequest("h", "/"), &telemetry.Record{}

@@ -10,65 +10,76 @@ import (
 	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 )
 
-// RateLimit is one of rate_limits, compiled: how to describe a request to whoever counts requests. A route only says how; the rate
-// limit filters of the chain ask for the descriptions, and without one nobody does.
+// A RateLimit is a compiled entry of rate_limits, which specifies how to build
+// a rate limit descriptor for a request. It has no effect unless a rate limit
+// filter in the chain requests the descriptor.
 type RateLimit struct {
 	Stage uint32
-	// DisableKey is a runtime key that turns the limit off. There is no runtime, so it only matters to local rate limits: Envoy leaves
-	// out all that have one.
+	// DisableKey is an Envoy runtime key that disables the limit. The runtime
+	// is not supported, so the key matters only for local rate limiting, where
+	// Envoy skips every limit that has one.
 	DisableKey string
-	// OnStreamDone: the request is counted when it is over.
+	// OnStreamDone makes the request count when it completes.
 	OnStreamDone bool
-	// Headers says whether x-ratelimit headers tell of this limit.
+	// HeaderMode specifies whether x-ratelimit response headers report this
+	// limit.
 	HeaderMode LimitHeaderMode
 
 	actions       []limitAction
-	limitOverride func(x *filter.Exchange) *LimitOverride // nil: none
-	hits          *hitsAddend                             // nil: one
+	limitOverride func(x *filter.Exchange) *LimitOverride // may be nil
+	hits          *hitsAddend                             // nil means one hit
 }
 
-// LimitHeaders is x_ratelimit_option.
+// LimitHeaderMode is x_ratelimit_option, which controls the x-ratelimit
+// response headers.
 type LimitHeaderMode uint8
 
-// The options.
+// The values of x_ratelimit_option. LimitHeadersDefault uses the filter's
+// setting.
 const (
 	LimitHeadersDefault LimitHeaderMode = iota
 	LimitHeadersOff
 	LimitHeadersOn
 )
 
-// Descriptor is what one limit makes of a request: those with equal entries are counted together.
+// A Descriptor is the rate limit descriptor of a request for one [RateLimit].
+// Requests with equal entries are counted together.
 type Descriptor struct {
 	Entries []DescriptorEntry
-	// Limit is what the configuration wants in place of the limit that the rate limit service knows; nil: nothing.
+	// Limit, if non-nil, overrides the limit configured in the rate limit
+	// service.
 	Limit *LimitOverride
-	// Hits is how much the request counts, if HasHits; else it counts once. GiveBack: it takes that much from the count.
+	// Hits is the request's cost if HasHits is true; otherwise the cost is 1.
+	// If NegativeHits is true, Hits is subtracted from the count.
 	Hits                  uint64
 	HasHits, NegativeHits bool
 	HeaderMode            LimitHeaderMode
 }
 
-// DescriptorEntry is a key and its value.
+// A DescriptorEntry is one key-value pair of a [Descriptor].
 type DescriptorEntry struct{ Key, Value string }
 
-// LimitOverride is a limit that a request brings along.
+// A LimitOverride is a limit that is sent with a descriptor to replace the rate
+// limit service's own.
 type LimitOverride struct {
 	Requests uint32
 	Unit     typev3.RateLimitUnit
 }
 
-// HostLimits says when the rate_limits of the virtual host hold beside those of the route.
+// HostLimitMode specifies when a virtual host's rate_limits apply in addition
+// to the route's.
 type HostLimitMode uint8
 
-// The options.
+// The modes for virtual host rate limits.
 const (
-	HostLimitsFallback HostLimitMode = iota // when the route has none, Envoy's default
+	HostLimitsFallback HostLimitMode = iota // only if the route has none; Envoy's default
 	HostLimitsInclude
 	HostLimitsIgnore
 )
 
-// RateLimits returns the limits that hold for requests of the route: its own, and those of its virtual host. A route that does not forward
-// has none.
+// RateLimits returns the limits that apply to the route's requests under mode
+// o: the route's own, and those of its virtual host. A route that does not
+// forward has none. r may be nil.
 func (r *Route) RateLimits(o HostLimitMode) (own, host []RateLimit) {
 	if r == nil || r.Forward == nil {
 		return nil, nil
@@ -80,7 +91,8 @@ func (r *Route) RateLimits(o HostLimitMode) (own, host []RateLimit) {
 	return own, host
 }
 
-// Describe adds the limit's descriptor of a request to list, unless one of its actions has no value.
+// AppendDescriptor appends the descriptor for the request x to list. It returns
+// list unchanged if an action or hits_addend has no value for the request.
 func (l *RateLimit) AppendDescriptor(list []Descriptor, x *filter.Exchange) []Descriptor {
 	d := Descriptor{Entries: make([]DescriptorEntry, 0, len(l.actions)), HeaderMode: l.HeaderMode}
 	for _, action := range l.actions {
@@ -105,17 +117,19 @@ func (l *RateLimit) AppendDescriptor(list []Descriptor, x *filter.Exchange) []De
 	return append(list, d)
 }
 
-// limitAction makes one entry. An entry without a key is left out of the descriptor; false: there is no descriptor.
+// A limitAction produces one descriptor entry for a request. An entry with an
+// empty key is omitted. If the action returns false, the whole descriptor is
+// dropped.
 type limitAction func(x *filter.Exchange) (DescriptorEntry, bool)
 
-// limitHits is hits_addend.
+// hitsAddend is a compiled hits_addend, which sets the cost of a request.
 type hitsAddend struct {
 	fixed    uint64
-	format   *format.Format // nil: fixed
+	format   *format.Format // if nil, fixed is used
 	negative bool
 }
 
-// maxHits is the most that one request may count, as in Envoy.
+// maxHits is the maximum cost of one request, as in Envoy.
 const maxHits = 1_000_000_000
 
 func (h *hitsAddend) evaluate(x *filter.Exchange) (uint64, bool) {
@@ -130,7 +144,8 @@ func (h *hitsAddend) evaluate(x *filter.Exchange) (uint64, bool) {
 	return uint64(n), true
 }
 
-// destinationCluster is the cluster that the request's route leads to.
+// destinationClusterAction produces the destination_cluster entry from the
+// cluster that the request is routed to.
 func destinationClusterAction(x *filter.Exchange) (DescriptorEntry, bool) {
 	r, cluster := x.Route()
 	if r, _ := r.(*Route); r == nil || r.Forward == nil {
@@ -139,7 +154,8 @@ func destinationClusterAction(x *filter.Exchange) (DescriptorEntry, bool) {
 	return DescriptorEntry{"destination_cluster", cluster}, true
 }
 
-// remoteAddress is the client's address, which x-forwarded-for may name.
+// remoteAddress returns the client's address, which may have been taken from
+// x-forwarded-for.
 func remoteAddress(x *filter.Exchange) netip.Addr { return x.Record.DownstreamRemote.Addr().Unmap() }
 
 func remoteAddressAction(x *filter.Exchange) (DescriptorEntry, bool) {
@@ -159,7 +175,9 @@ func newMaskedAddressAction(v4, v6 int) limitAction {
 	}
 }
 
-// described is an entry whose value may be missing: then the action is passed over with skip, else there is no descriptor.
+// optionalEntry returns the result of an action whose value may be missing. If
+// the value is not present, the entry is omitted when skip is true, and the
+// whole descriptor is dropped otherwise.
 func optionalEntry(key, value string, present, skip bool) (DescriptorEntry, bool) {
 	if !present {
 		return DescriptorEntry{}, skip

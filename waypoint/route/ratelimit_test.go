@@ -17,7 +17,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 )
 
-// show is a descriptor in one line.
+// formatDescriptors formats list on one line.
 func formatDescriptors(list []Descriptor) string {
 	var all []string
 	for _, d := range list {
@@ -39,7 +39,8 @@ func formatDescriptors(list []Descriptor) string {
 	return strings.Join(all, "; ")
 }
 
-// limited is an exchange whose route leads to cluster c.
+// newRoutedExchange returns a sample request whose route is r and whose cluster
+// is "c".
 func newRoutedExchange(t *testing.T, r *Route) *filter.Exchange {
 	t.Helper()
 	x := filtertest.New("GET", "/a?user=j%6fe&empty=&user=second", "x-user: joe", "x-user: jim", "x-cost: 3",
@@ -107,9 +108,10 @@ func TestDescriptors(t *testing.T) {
 func TestDescriptorOptions(t *testing.T) {
 	const key = `"actions":[{"generic_key":{"descriptor_value":"a"}}]`
 	for limit, want := range map[string]string{
-		`{` + key + `,"hits_addend":{"number":5}}`:                                                                                      "generic_key=a, hits 5",
-		`{` + key + `,"hits_addend":{"format":"%REQ(x-cost)%","is_negative_hits":true}}`:                                                "generic_key=a, hits 3, given back",
-		`{` + key + `,"hits_addend":{"format":"%REQ(x-user)%"}}`:                                                                        "", // no number
+		`{` + key + `,"hits_addend":{"number":5}}`:                                       "generic_key=a, hits 5",
+		`{` + key + `,"hits_addend":{"format":"%REQ(x-cost)%","is_negative_hits":true}}`: "generic_key=a, hits 3, given back",
+		// Not a number.
+		`{` + key + `,"hits_addend":{"format":"%REQ(x-user)%"}}`:                                                                        "",
 		`{` + key + `,"hits_addend":{"format":"%REQ(x-free)%"}}`:                                                                        "generic_key=a, hits 0",
 		`{` + key + `,"hits_addend":{"format":"%REQ(x-debt)%"}}`:                                                                        "",
 		`{` + key + `,"hits_addend":{"format":"%REQ(x-dear)%"}}`:                                                                        "",
@@ -142,7 +144,7 @@ func TestDescriptorOptions(t *testing.T) {
 	}
 }
 
-// limitOf compiles one limit of a filter.
+// compileOneLimit compiles one filter-level rate limit from JSON.
 func compileOneLimit(t *testing.T, json string) *RateLimit {
 	t.Helper()
 	limits, notes, err := CompileRateLimits([]*routev3.RateLimit{filtertest.ParseJSON(t, &routev3.RateLimit{}, json)},
@@ -153,7 +155,8 @@ func compileOneLimit(t *testing.T, json string) *RateLimit {
 	return &limits[0]
 }
 
-// routeMetadata has the same text everywhere in the metadata of the route, and nothing else.
+// fakeRouteMetadata returns the same string for every route metadata key, and
+// nil for other metadata sources.
 type fakeRouteMetadata string
 
 func (m fakeRouteMetadata) Lookup(source telemetry.MetadataSource, _ string, _ []string) *structpb.Value {
@@ -163,7 +166,8 @@ func (m fakeRouteMetadata) Lookup(source telemetry.MetadataSource, _ string, _ [
 	return structpb.NewStringValue(string(m))
 }
 
-// What an action makes of requests that lack something, or come from elsewhere.
+// TestDescriptorEdgeCases verifies rate limit actions for IPv6 clients and for
+// requests that lack an address, a route or metadata.
 func TestDescriptorEdgeCases(t *testing.T) {
 	const ofRoute = `"metadata":{"descriptor_key":"k","metadata_key":{"key":"a","path":[{"key":"b"}]},"source":"ROUTE_ENTRY"}`
 	from := func(a string) func(*filter.Exchange) {
@@ -176,7 +180,7 @@ func TestDescriptorEdgeCases(t *testing.T) {
 	for i, c := range []struct {
 		action string
 		change func(*filter.Exchange)
-		want   string // "": no descriptor
+		want   string // empty if there is no descriptor
 	}{
 		{`"remote_address":{}`, from(""), ""},
 		{`"masked_remote_address":{}`, from(""), ""},
@@ -202,7 +206,8 @@ func TestDescriptorEdgeCases(t *testing.T) {
 	}
 }
 
-// A limit in a request's metadata counts if it has a unit and a number of 32 bits.
+// TestLimitOverrideFromMetadata verifies that a limit in dynamic metadata is
+// used only if it has a known unit and a count that fits in 32 bits.
 func TestLimitOverrideFromMetadata(t *testing.T) {
 	l := compileOneLimit(t,
 		`{"actions":[{"remote_address":{}}],"limit":{"dynamic_metadata":{"metadata_key":{"key":"limits","path":[{"key":"of"}]}}}}`)
@@ -230,7 +235,9 @@ func TestMaxHitsIsAccepted(t *testing.T) {
 	}
 }
 
-// A count that is always missing would be no limit, so it is an error even for who takes notes.
+// TestUnsupportedHitsOperatorIsAnError verifies that an unsupported operator in
+// hits_addend is an error even if a Report callback is set, because a missing
+// count would disable the limit.
 func TestUnsupportedHitsOperatorIsAnError(t *testing.T) {
 	l := filtertest.ParseJSON(t, &routev3.RateLimit{},
 		`{"actions":[{"remote_address":{}}],"hits_addend":{"format":"%COMMON_DURATION(X:Y)%"}}`)
@@ -255,7 +262,8 @@ func TestRateLimitStageAndHeaderMode(t *testing.T) {
 	}
 }
 
-// Which limits hold depends on the route, on its virtual host, and on who asks.
+// TestRouteAndVirtualHostRateLimits verifies which limits apply for each
+// combination of route, virtual host and HostLimitMode.
 func TestRouteAndVirtualHostRateLimits(t *testing.T) {
 	const text = `{name: rc, virtual_hosts: [{name: v, domains: ["*"], rate_limits: [{actions: [{generic_key: {descriptor_value: host}}]}], routes: [
 		{name: own, match: {path: /own}, route: {cluster: c, rate_limits: [{actions: [{generic_key: {descriptor_value: route}}], stage: 1}]}},
@@ -266,7 +274,7 @@ func TestRouteAndVirtualHostRateLimits(t *testing.T) {
 	if err != nil || len(notes) > 0 {
 		t.Fatal(err, notes)
 	}
-	for i, want := range [][3][2]int{ // own and host's, by option
+	for i, want := range [][3][2]int{ // route and host counts, by mode
 		{{1, 0}, {1, 1}, {1, 0}}, {{1, 1}, {1, 1}, {1, 1}}, {{0, 1}, {0, 1}, {0, 0}}, {},
 	} {
 		r := cfg.VirtualHosts[0].Routes[i]
@@ -287,7 +295,8 @@ func TestRouteAndVirtualHostRateLimits(t *testing.T) {
 	}
 }
 
-// A limit that cannot be honoured refuses the requests that it is for, and no others.
+// TestUnsupportedRateLimitFailsClosed verifies that an unsupported rate limit
+// fails only the routes that it applies to.
 func TestUnsupportedRateLimitFailsClosed(t *testing.T) {
 	const extension = `rate_limits: [{actions: [{extension: {name: x, typed_config: {"@type": type.googleapis.com/google.protobuf.Struct, value: {}}}}]}]`
 	cfg, _, err := compileYAML(t, `{name: rc, virtual_hosts: [
@@ -322,7 +331,8 @@ func TestCompileHeadersForLocalReply(t *testing.T) {
 	}
 }
 
-// An operator without a value leaves no "-" in a header that a filter adds.
+// TestMissingOperatorValueIsOmitted verifies that an operator without a value
+// does not write "-" to a header that a filter adds.
 func TestMissingOperatorValueIsOmitted(t *testing.T) {
 	r := filtertest.ParseJSON(t, &routev3.Route{},
 		`{"response_headers_to_add":[{"header":{"key":"x-a","value":"a%REQ(x-no)%"}}]}`)

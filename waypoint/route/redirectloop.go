@@ -5,13 +5,14 @@ import (
 	"strings"
 )
 
-// maxRedirects is the number of redirects after which Go's HTTP client gives up.
+// maxRedirects is the number of redirects after which Go's HTTP client gives
+// up.
 const maxRedirects = 10
 
 // RedirectsForever reports whether a client that follows redirects would never
-// get past the redirect rules of c, starting with the request r. It only follows
-// redirects that keep the scheme and the authority, because others may not
-// return to these routes. It does not modify r.
+// get past the redirect rules of c, starting with the request r. It only
+// follows redirects that keep the scheme and the authority, because others may
+// not return to these routes. It does not modify r.
 func (c *Config) RedirectsForever(r *Request) bool {
 	head := *r.Head
 	next := *r

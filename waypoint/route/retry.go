@@ -17,15 +17,17 @@ import (
 // rate_limited_retry_back_off.max_interval.
 const defaultMaxResetDelay = 300 * time.Second
 
-// A ResetHeader is a response header, such as Retry-After, that specifies when a
-// rate limit resets.
+// A ResetHeader is a response header, such as Retry-After, that specifies when
+// a rate limit resets.
 type ResetHeader struct {
 	Name string // in lower case
-	// Timestamp is true if the value is a Unix time rather than a number of seconds.
+	// Timestamp is true if the value is a Unix time rather than a number of
+	// seconds.
 	Timestamp bool
 }
 
-// Allows reports whether retriable_request_headers permits retrying the request.
+// AllowsRequest reports whether retriable_request_headers permits retrying the
+// request.
 func (r *RetryPolicy) AllowsRequest(request *message.Head) bool {
 	return r.RequestHeaders == nil ||
 		slices.ContainsFunc(r.RequestHeaders, func(m HeaderMatch) bool { return m.Match(request) })
@@ -51,8 +53,8 @@ func (r *RetryPolicy) ResetDelay(response *message.Head, now time.Time) time.Dur
 	return 0
 }
 
-// retryByHeaders compiles the parts of a retry policy that read request headers
-// and rate limit headers.
+// compileRetryHeaders compiles the parts of a retry policy that read request
+// headers and rate limit headers.
 func (c *compiler) compileRetryHeaders(r *RetryPolicy, p *routev3.RetryPolicy, path string) error {
 	if len(p.GetRetriableRequestHeaders()) > 0 {
 		// If all matchers are unsupported, the empty list allows no retries.

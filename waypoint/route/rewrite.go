@@ -12,14 +12,19 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// ApplyRequest makes a request's head what the upstream gets: header operations, then the host's rewrite, then the path's,
-// which is Envoy's order; so a value such as %REQ(:PATH)% shows the path before the rewrite. choice is what [Forward.Choose]
-// returned, or nil. Operators read rec, whose RequestHeaders should be h. Call it once for a request, not for each attempt.
+// ApplyRequest modifies the request h for the upstream. In Envoy's order, it
+// applies the header operations, then the host rewrite, then the path rewrite.
+// A value such as %REQ(:PATH)% therefore sees the original path.
+//
+// choice is the result of [Forward.PickCluster], or nil. Format operators read
+// rec, whose RequestHeaders should be h. Call ApplyRequest once per request,
+// not once per attempt.
 func (r *Route) ApplyRequest(h *message.Head, choice *WeightedCluster, rec *telemetry.Record) {
 	if choice != nil {
 		choice.RequestHeaders.Apply(h, rec)
 		if choice.HostRewrite != "" {
-			// In Envoy this one leaves neither x-envoy-original-host nor x-forwarded-host.
+			// In Envoy, this rewrite adds neither x-envoy-original-host nor
+			// x-forwarded-host.
 			h.Authority = choice.HostRewrite
 		}
 	}
@@ -32,8 +37,9 @@ func (r *Route) ApplyRequest(h *message.Head, choice *WeightedCluster, rec *tele
 	}
 }
 
-// ApplyResponse applies the header operations to a response's head, also to that of a redirect or a direct response. Operators
-// read rec; %RESP(…)% and %RESPONSE_CODE% are those of h.
+// ApplyResponse applies the route's response header operations to h, which may
+// also be a redirect or a direct response. Format operators read rec, except
+// that %RESP(...)% and %RESPONSE_CODE% read h.
 func (r *Route) ApplyResponse(h *message.Head, choice *WeightedCluster, rec *telemetry.Record) {
 	if rec != nil {
 		headers, code := rec.ResponseHeaders, rec.ResponseCode
@@ -48,7 +54,8 @@ func (r *Route) ApplyResponse(h *message.Head, choice *WeightedCluster, rec *tel
 	}
 }
 
-// inOrder are the levels in the order in which they change a head: whoever comes last wins.
+// mutationOrder returns the route's scopes in the order in which their header
+// operations run. The last scope takes precedence.
 func (r *Route) mutationOrder() [3]*Scope {
 	l := r.scopes()
 	if r.VirtualHost.Config.MostSpecificHeaderMutationsWins {
@@ -80,7 +87,8 @@ func (f *Forward) rewriteHost(h *message.Head, rec *telemetry.Record, keepOrigin
 	h.Authority = host
 }
 
-// appendForwardedHost adds a host to x-forwarded-host, unless it is the last one there already.
+// appendForwardedHost appends host to x-forwarded-host, unless it is already
+// the last entry.
 func appendForwardedHost(f *header.Fields, host string) {
 	list := f.Value(header.XForwardedHost)
 	if list == "" {
@@ -108,7 +116,8 @@ func (f *Forward) rewritePath(h *message.Head, rec *telemetry.Record, keepOrigin
 	h.Path = path
 }
 
-// rewritten is path after a prefix_rewrite or a regex_rewrite; false: there is none.
+// applyPathRewrite returns path after a prefix_rewrite or regex_rewrite. It
+// returns false if no rewrite applies.
 func applyPathRewrite(path, prefix string, match *Match, re *RegexRewrite) (string, bool) {
 	if path == "" || prefix == "" && re == nil {
 		return "", false
@@ -124,7 +133,9 @@ func applyPathRewrite(path, prefix string, match *Match, re *RegexRewrite) (stri
 	return ensureLeadingSlash(prefix + path[matched:]), true
 }
 
-// replaceAll puts the format's text in the place of the path before the query.
+// applyPathFormat replaces the part of path before the query with the value of
+// f. It returns false if path is empty, or if the value is empty or unsafe to
+// send.
 func applyPathFormat(path string, f *format.Format, rec *telemetry.Record) (string, bool) {
 	v, _ := f.Value(rec)
 	if path == "" || v == "" || !isSafeHeaderValue(v) || strings.Contains(v, " ") {
@@ -133,8 +144,8 @@ func applyPathFormat(path string, f *format.Format, rec *telemetry.Record) (stri
 	return ensureLeadingSlash(v + path[len(trimQuery(path)):]), true
 }
 
-// rooted gives a path that does not begin with "/" one, since backends read "GET foo" in different ways; Envoy sends it as it
-// is.
+// ensureLeadingSlash prepends "/" to path if it lacks one, because backends
+// disagree on how to read "GET foo". Envoy sends such a path unchanged.
 func ensureLeadingSlash(path string) string {
 	if strings.HasPrefix(path, "/") {
 		return path
@@ -144,9 +155,11 @@ func ensureLeadingSlash(path string) string {
 
 func (r *RegexRewrite) replace(s string) string { return r.Pattern.ReplaceAllString(s, r.Substitution) }
 
-// Location is the absolute URL that the client is sent to. What the action does not name is the request's. As in Envoy a port
-// in the request's Host goes when the action names another, and a default port goes when the scheme changes from the one that
-// it belongs to; the query stays unless strip_query says otherwise or path_redirect brings its own.
+// Location returns the absolute URL to redirect the request h to. Components
+// that the redirect does not specify are taken from the request. As in Envoy,
+// the request's port is dropped if the redirect specifies a port, or if it is
+// the default port of a scheme that is being changed. The query is kept unless
+// strip_query is set or path_redirect has its own.
 func (r *Redirect) Location(h *message.Head) string {
 	oldScheme := cmp.Or(h.Scheme, "http")
 	scheme := cmp.Or(r.Scheme, oldScheme)
@@ -192,8 +205,9 @@ func (r *Redirect) locationPath(path string) string {
 	return path
 }
 
-// Location is what an answer with 201 or 3xx says unless the route sets another: the URL of the request itself, as in Envoy. "": no other
-// answer has one.
+// Location returns the default Location header for a direct response with
+// status 201 or 3xx. As in Envoy, it is the URL of the request h. It returns ""
+// for other statuses.
 func (d *DirectResponse) Location(h *message.Head) string {
 	if h.Path == "" || d.Status != http.StatusCreated && d.Status/100 != 3 {
 		return ""

@@ -7,13 +7,16 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// text is a compiled StringMatcher: a pattern as policies have it, and what is known of the values that match. "": nothing.
+// A stringMatcher is a compiled StringMatcher. It combines an [authz.Pattern]
+// with the literals that every matching value is known to contain. An empty
+// literal means that nothing is known.
 type stringMatcher struct {
 	authz.Pattern
-	prefix string // what all of them begin with; case does not count here
-	exact  bool   // … and that is all of the value
-	// has is somewhere in each of them, if the pattern is an expression. Hundreds of routes may have one for the same field, which may be long,
-	// and to look for a word takes a hundredth of what an expression does.
+	prefix string // common to all matches, ignoring case
+	exact  bool   // prefix is the entire value
+	// requiredLiteral is a substring of every value that matches a regular
+	// expression. Hundreds of routes may test the same long header, and a
+	// substring search is about 100 times faster than a regular expression.
 	requiredLiteral string
 }
 
@@ -22,7 +25,8 @@ func exactMatcher(v string) stringMatcher {
 }
 func prefixMatcher(v string) stringMatcher { return stringMatcher{Pattern: authz.Prefix(v), prefix: v} }
 
-// expression compiles RE2's syntax. It must match all of a value, as Envoy's do.
+// compileRegexMatcher compiles the RE2 expression expr. As in Envoy, it must
+// match the entire value.
 func compileRegexMatcher(expr string) (stringMatcher, error) {
 	p, err := authz.Regex(expr)
 	if err != nil {
@@ -42,7 +46,8 @@ func compileRegexMatcher(expr string) (stringMatcher, error) {
 	}
 	for i, part := range parts {
 		literal := string(part.Rune)
-		if part.Op != syntax.OpLiteral || part.Flags&syntax.FoldCase != 0 || len(literal) != len(part.Rune) { // what is no ASCII may stand for a byte
+		// A non-ASCII rune may match an invalid UTF-8 byte.
+		if part.Op != syntax.OpLiteral || part.Flags&syntax.FoldCase != 0 || len(literal) != len(part.Rune) {
 			continue
 		}
 		if i == 0 {
@@ -59,7 +64,8 @@ func (t *stringMatcher) match(v string) bool {
 	return strings.Contains(v, t.requiredLiteral) && t.Match(v)
 }
 
-// equalFold compares two strings of one length without regard to the case of ASCII letters.
+// equalFold reports whether a and b, which must have the same length, are equal
+// ignoring ASCII case.
 func equalFold(a, b string) bool {
 	for i := 0; i < len(a); i++ {
 		if lowerASCII(a[i]) != lowerASCII(b[i]) {

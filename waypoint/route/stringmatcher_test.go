@@ -6,7 +6,9 @@ import (
 	"testing"
 )
 
-// What is known of the values that match an expression is so, and changes no result.
+// TestRegexLiteralsPreserveResults verifies that the literals extracted from a
+// regular expression occur in every matching value, so that they never change a
+// result.
 func TestRegexLiteralsPreserveResults(t *testing.T) {
 	fragments := []string{
 		"a", "b", "ab", ".*", ".+", ".", "(a|b)", "(ab)", "(.*)", "a?", "(?i:a)", "[ab]", "(?:a.*b)", "^", "$", `\b`,
@@ -44,7 +46,8 @@ func TestRegexLiteralsPreserveResults(t *testing.T) {
 	}
 }
 
-// Of an expression its first word is known, and its longest.
+// TestRegexLiteralExtraction verifies that the leading literal and the longest
+// literal of a regular expression are found.
 func TestRegexLiteralExtraction(t *testing.T) {
 	for expr, want := range map[string][2]string{
 		"abc": {"abc", "abc"}, "^ab.*cde": {"ab", "cde"}, ".*ab.c": {"", "ab"}, "(?i)ab": {}, "ab|c": {},
@@ -55,7 +58,8 @@ func TestRegexLiteralExtraction(t *testing.T) {
 	}
 }
 
-// Routes for hundreds of versions and a long field: what most of them cost is looking for a word.
+// BenchmarkRegexMatcher measures a failed match against a long header. With
+// hundreds of routes, most of them cost only this substring search.
 func BenchmarkRegexMatcher(b *testing.B) {
 	field := strings.Repeat("version=12345; ", 50<<10/15)
 	for name, expr := range map[string]string{"word": ".*user=anna.*", "class": "[a-z]+=[0-9]+.*user=anna"} {

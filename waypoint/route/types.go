@@ -11,39 +11,46 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 )
 
-// Level is what a route configuration, a virtual host, a route and a weighted cluster can each say of the messages that come by them.
+// A Scope holds the settings that a route configuration, a virtual host, a
+// route and a weighted cluster can each specify: header operations and
+// per-filter configuration.
 type Scope struct {
 	RequestHeaders  HeaderOps
 	ResponseHeaders HeaderOps
-	// FilterConfigs is typed_per_filter_config, compiled by the filters it names.
+	// FilterConfigs holds the compiled typed_per_filter_config entries, by
+	// filter name.
 	FilterConfigs map[string]any
 }
 
-// Config is a compiled RouteConfiguration. [Compile] makes it.
+// A Config is a compiled RouteConfiguration. Create one with [Compile].
 type Config struct {
 	Scope
 	Name  string
 	hosts hostTable
-	// VirtualHosts in the order of the config, for those who explain it; Match looks into a table.
+	// VirtualHosts lists the virtual hosts in configuration order, for
+	// diagnostics. [Config.Match] uses a lookup table instead.
 	VirtualHosts []*VirtualHost
 
 	MostSpecificHeaderMutationsWins bool
-	// OriginalHeaders: a rewrite leaves x-envoy-original-path and x-envoy-original-host, as in Envoy unless the router has
+	// AddOriginalHeaders makes rewrites add x-envoy-original-path and
+	// x-envoy-original-host. As in Envoy, it is true unless the router sets
 	// suppress_envoy_headers.
 	AddOriginalHeaders bool
 
-	// ChangesResponses: a header is added to responses or taken off, somewhere in it.
+	// ChangesResponses is true if any part of the configuration adds or removes
+	// response headers.
 	ChangesResponses bool
 
 	// InternalOnlyHeaders are removed from every request before filters see it,
 	// because no client counts as internal. The names are in lower case.
 	InternalOnlyHeaders []string
 
-	// IgnorePathParameters is ignore_path_parameters_in_path_matching: routes and policy see the path without them.
+	// IgnorePathParameters is ignore_path_parameters_in_path_matching. If it is
+	// true, routes and policies see the path without its parameters.
 	IgnorePathParameters bool
 }
 
-// VirtualHost is a set of domains and their routes.
+// A VirtualHost holds the routes for a set of domains.
 type VirtualHost struct {
 	Scope
 	Name       string
@@ -51,19 +58,24 @@ type VirtualHost struct {
 	Metadata   *corev3.Metadata
 	RateLimits []RateLimit
 	Config     *Config
-	// AttemptCount and AttemptCountInResponse tell the endpoint and the client, in x-envoy-attempt-count, which attempt it is.
+	// AttemptCountInRequest and AttemptCountInResponse add the
+	// x-envoy-attempt-count header to upstream requests and to responses,
+	// respectively.
 	AttemptCountInRequest, AttemptCountInResponse bool
-	// TimeoutRetry tells the endpoint of a further attempt, in x-envoy-is-timeout-retry, whether the one before took too long.
+	// SendTimeoutRetryHeader adds x-envoy-is-timeout-retry to retries, which
+	// states whether the previous attempt timed out.
 	SendTimeoutRetryHeader bool
 
-	index *routeIndex // of Routes; nil: they are few
-	// toTLS answers what did not come over TLS (require_tls); nil: everything is served.
+	index *routeIndex // nil if there are few routes
+	// tlsRedirect is the route for requests that did not arrive over TLS
+	// (require_tls). It is nil if TLS is not required.
 	tlsRedirect *Route
-	// externalOnly: toTLS is for requests that are not internal.
+	// tlsExternalOnly restricts tlsRedirect to external requests.
 	tlsExternalOnly bool
 }
 
-// Route is a match and what follows from it. One of Forward, Redirect, Direct is set, unless Refused is.
+// A Route is a match condition and its action. Exactly one of Forward, Redirect
+// and Direct is set, unless ConfigErr is non-nil.
 type Route struct {
 	Scope
 	Name  string
@@ -73,19 +85,23 @@ type Route struct {
 	Redirect *Redirect
 	Direct   *DirectResponse
 
-	// Operation is decorator.operation: the span's name.
+	// Operation is decorator.operation, the name of the tracing span.
 	Operation string
-	// PropagateOperation is decorator.propagate: send x-envoy-decorator-operation. Default true.
+	// PropagateOperation is decorator.propagate, which sends
+	// x-envoy-decorator-operation. It defaults to true if the route has a
+	// decorator.
 	PropagateOperation bool
 	Metadata           *corev3.Metadata
 
 	VirtualHost *VirtualHost
-	// Refused: the route holds something that may not be passed over; requests that match it get a 500.
+	// ConfigErr is non-nil if the route contains unsupported configuration that
+	// is unsafe to ignore. Requests that match the route then receive a 500.
 	ConfigErr error
 }
 
-// FilterConfig returns the most specific per-route config of a filter instance, by the filter's name in the chain:
-// weighted cluster, then route, virtual host, route configuration. nil if there is none.
+// FilterConfig returns the most specific per-route configuration of the named
+// filter, or nil if there is none. It checks the weighted cluster choice, which
+// may be nil, and then the route, the virtual host and the route configuration.
 func (r *Route) FilterConfig(name string, choice *WeightedCluster) any {
 	if choice != nil {
 		if c, ok := choice.FilterConfigs[name]; ok {
@@ -100,8 +116,10 @@ func (r *Route) FilterConfig(name string, choice *WeightedCluster) any {
 	return nil
 }
 
-// ConfigsOf returns all per-route configurations that a request has for a filter that merges them: that of the route configuration, of the virtual host,
-// of the route, of the weighted cluster. Like [filter.Life.PerRoute], it routes the request.
+// FilterConfigs returns all per-route configurations of the named filter for
+// the request x, for filters that merge them. The order is route configuration,
+// virtual host, route, weighted cluster. Like [filter.Callbacks.PerRoute], it
+// routes the request.
 func FilterConfigs(x *filter.Exchange, name string) (all []any) {
 	nearest := x.PerRoute(name)
 	if nearest == nil {
@@ -116,62 +134,77 @@ func FilterConfigs(x *filter.Exchange, name string) (all []any) {
 			}
 		}
 	}
-	if !slices.Contains(all, nearest) { // it is the weighted cluster's
+	if !slices.Contains(all, nearest) { // it belongs to the weighted cluster
 		all = append(all, nearest)
 	}
 	return all
 }
 
-// levels are those that hold for requests of the route, the most specific first.
+// scopes returns the scopes that apply to the route's requests, most specific
+// first.
 func (r *Route) scopes() [3]*Scope {
 	return [...]*Scope{&r.Scope, &r.VirtualHost.Scope, &r.VirtualHost.Config.Scope}
 }
 
-// Forward sends the request to a cluster (envoy.config.route.v3.RouteAction).
+// Forward is a compiled RouteAction, which forwards the request to a cluster.
 type Forward struct {
-	// Clusters has one entry, or several that share requests by weight.
+	// Clusters has either one entry, or several entries that split requests by
+	// weight.
 	Clusters    []WeightedCluster
 	TotalWeight uint32
-	// ClusterHeader names the cluster in a request header, instead of Clusters. Lower-case.
+	// ClusterHeader, if not empty, is the lower-case name of a request header
+	// that selects the cluster instead of Clusters.
 	ClusterHeader string
-	// NotFoundStatus answers when the cluster does not exist: 503, or 500 for the Gateway API.
+	// NotFoundStatus is the response status if the cluster does not exist. It
+	// is 503 by default, and 500 for Gateway API routes.
 	NotFoundStatus int
-	// Connect: upgrade_configs has CONNECT with connect_config: the payload goes on as TCP.
+	// TerminatesConnect is true if upgrade_configs enables CONNECT with
+	// connect_config, so that the payload is forwarded as TCP.
 	TerminatesConnect bool
-	// Upgrades overrides the HCM's list per token (lower-case); see RouteAction.upgrade_configs.
+	// Upgrades enables or disables lower-case upgrade types, overriding the
+	// connection manager's list (upgrade_configs).
 	Upgrades map[string]bool
 
-	Timeout        time.Duration // the whole request, 0: none. Envoy's default is 15 s
-	IdleTimeout    time.Duration // 0: the HCM's stream_idle_timeout; negative: none
-	MaxGRPCTimeout time.Duration // with GRPCTimeout set
-	// MaxStreamDuration takes the place of the connection manager's; 0: it does not, negative: there is no limit.
+	// Timeout limits the whole request. Zero means no timeout. Envoy's default
+	// is 15 s.
+	Timeout time.Duration
+	// IdleTimeout overrides the connection manager's stream_idle_timeout unless
+	// it is zero. A negative value means no timeout.
+	IdleTimeout    time.Duration
+	MaxGRPCTimeout time.Duration // used only with UseGRPCTimeout
+	// MaxStreamDuration overrides the connection manager's limit unless it is
+	// zero. A negative value means no limit.
 	MaxStreamDuration time.Duration
-	UseGRPCTimeout    bool // grpc-timeout is honoured up to MaxGRPCTimeout (0: unbounded)
-	Retry             *RetryPolicy
+	// UseGRPCTimeout applies the grpc-timeout header, capped at MaxGRPCTimeout
+	// unless that is zero.
+	UseGRPCTimeout bool
+	Retry          *RetryPolicy
 
-	// At most one of PrefixRewrite, RegexRewrite and PathFormat is set. The query stays as it is.
-	PrefixRewrite     string         // takes the place of the part of the path that the route matched
-	RegexRewrite      *RegexRewrite  // of the path before the query
-	PathFormat        *format.Format // path_rewrite: all of the path before the query; an empty result changes nothing
+	// At most one of PrefixRewrite, RegexRewrite and PathFormat is set. None of
+	// them changes the query.
+	PrefixRewrite     string         // replaces the matched part of the path
+	RegexRewrite      *RegexRewrite  // applied to the path before the query
+	PathFormat        *format.Format // path_rewrite; ignored if it evaluates to ""
 	HostRewrite       string         // host_rewrite_literal
-	AutoHostRewrite   bool           // auto_host_rewrite: the endpoint's DNS name
-	HostRewriteHeader string         // host_rewrite_header; lower-case
+	AutoHostRewrite   bool           // use the endpoint's DNS name
+	HostRewriteHeader string         // lower case
 	HostPathRegex     *RegexRewrite  // host_rewrite_path_regex
-	HostFormat        *format.Format // host_rewrite, with operators
+	HostFormat        *format.Format // host_rewrite, with format operators
 	AppendXFH         bool           // append_x_forwarded_host
 
-	// HashPolicies are hash_policy; see [Forward.Hash].
+	// HashPolicies holds the compiled hash_policy entries. See [Forward.Hash].
 	HashPolicies []HashPolicy
 	Mirrors      []Mirror
 
-	// RateLimits are for rate limit filters; with IncludeHostLimits those of the virtual host hold too. See [Route.RateLimits].
+	// RateLimits is read by rate limit filters. If IncludeHostLimits is true,
+	// the virtual host's limits apply too. See [Route.RateLimits].
 	RateLimits        []RateLimit
 	IncludeHostLimits bool
 
-	match *Match // says what PrefixRewrite replaces
+	match *Match // determines the prefix to rewrite
 }
 
-// WeightedCluster is one destination.
+// A WeightedCluster is one destination cluster of a [Forward].
 type WeightedCluster struct {
 	Scope
 	Name        string
@@ -179,94 +212,110 @@ type WeightedCluster struct {
 	HostRewrite string
 }
 
-// Redirect answers with a Location (RedirectAction).
+// Redirect is a compiled RedirectAction, which responds with a Location header.
 type Redirect struct {
 	Status int
-	Scheme string // "" keeps the request's
-	HTTPS  bool   // https_redirect: the scheme is https
+	Scheme string // if empty, the request's scheme is kept
+	HTTPS  bool   // https_redirect; overrides Scheme
 	Host   string
 	Port   uint32
-	// At most one of Path, PrefixRewrite and RegexRewrite is set; see [Forward] for the latter two.
+	// At most one of Path, PrefixRewrite and RegexRewrite is set. The rewrites
+	// work as in [Forward].
 	Path          string
 	PrefixRewrite string
 	RegexRewrite  *RegexRewrite
 	StripQuery    bool
 
-	match *Match // says what PrefixRewrite replaces
+	match *Match // determines the prefix to rewrite
 }
 
-// Direct answers without an upstream (DirectResponseAction).
+// DirectResponse is a compiled DirectResponseAction, which responds without
+// contacting an upstream.
 type DirectResponse struct {
 	Status int
 	Body   string
 }
 
-// RegexRewrite replaces every match; Substitution is in Go's ${n} form.
+// A RegexRewrite replaces every match of Pattern with Substitution, which uses
+// Go's ${n} syntax.
 type RegexRewrite struct {
 	Pattern      *regexp.Regexp
 	Substitution string
 }
 
-// Retry is RetryPolicy.
+// RetryPolicy is a route's compiled retry_policy.
 type RetryPolicy struct {
 	Conditions        RetryOn
 	Statuses          []int // retriable_status_codes
 	MaxRetries        uint32
-	PerTryTimeout     time.Duration // 0: none
-	PerTryIdleTimeout time.Duration // 0: none
-	// SkipPrevious: predicate previous_hosts; HostAttempts bounds the picks.
+	PerTryTimeout     time.Duration // 0 means no timeout
+	PerTryIdleTimeout time.Duration // 0 means no timeout
+	// SkipPreviousHosts is the previous_hosts predicate, which makes a retry
+	// avoid endpoints that were already tried. MaxHostPicks limits how often it
+	// picks again.
 	SkipPreviousHosts bool
 	MaxHostPicks      int
-	// PreviousPriorities: after so many attempts, and each time after as many more, the priorities that were tried are left out
-	// (retry_priority previous_priorities, update_frequency); 0: never.
+	// PriorityUpdateFrequency is the update_frequency of the
+	// previous_priorities plugin. Each time this many attempts have been made,
+	// the priorities tried so far are excluded. Zero disables the exclusion.
 	PriorityUpdateFrequency int
 	BackoffBase             time.Duration // Envoy's default is 25 ms
 	BackoffMax              time.Duration // default 10 × base
 	RetriableHeaders        []HeaderMatch
-	// RequestHeaders is retriable_request_headers. If it is not nil, only requests
-	// that match one of its entries are retried. See [Retry.Allows].
+	// RequestHeaders is retriable_request_headers. If it is not nil, only
+	// requests that match one of its entries are retried. See
+	// [RetryPolicy.AllowsRequest].
 	RequestHeaders []HeaderMatch
-	// ResetHeaders are the response headers that can set the delay before a retry,
-	// up to MaxResetDelay (rate_limited_retry_back_off). See [Retry.ResetDelay].
+	// ResetHeaders are the response headers that can set the delay before a
+	// retry, up to MaxResetDelay (rate_limited_retry_back_off). See
+	// [RetryPolicy.ResetDelay].
 	ResetHeaders  []ResetHeader
 	MaxResetDelay time.Duration
 }
 
-// HashPolicy is one source of a request's hash.
+// A HashPolicy selects one input of a request's load balancing hash: a header,
+// a query parameter, the source IP or a cookie.
 type HashPolicy struct {
-	Header        string // lower-case
+	Header        string // lower case
 	HeaderRewrite *RegexRewrite
 	Query         string
 	SourceIP      bool
 	Cookie        string
-	CookieTTL     *time.Duration // not nil: make the cookie when it is absent; 0: a session cookie
-	CookiePath    string
-	// CookieAttributes are appended to the Set-Cookie field, as "; name" or "; name=value".
+	// CookieTTL, if non-nil, creates the cookie when it is missing. Zero
+	// creates a session cookie.
+	CookieTTL  *time.Duration
+	CookiePath string
+	// CookieAttributes is appended to the Set-Cookie header. Each attribute has
+	// the form "; name" or "; name=value".
 	CookieAttributes string
 	Terminal         bool
 }
 
-// Mirror sends a copy of the request elsewhere and forgets the answer.
+// A Mirror sends a copy of a request to another cluster and discards the
+// response.
 type Mirror struct {
 	Cluster string
-	Part    Fraction // of the requests
-	// HostSuffix: "-shadow" is appended to the authority, unless disable_shadow_host_suffix_append.
+	Part    Fraction // fraction of requests to mirror
+	// HostSuffix appends "-shadow" to the authority. It is true unless
+	// disable_shadow_host_suffix_append is set.
 	HostSuffix bool
-	// TraceSampled is trace_sampled; nil: as the request itself.
+	// TraceSampled is trace_sampled. If it is nil, the mirrored request
+	// inherits the original's sampling decision.
 	TraceSampled *bool
 }
 
-// HeaderOps is what a level of the route configuration does to a head.
+// HeaderOps lists the headers to add to and remove from a request or response.
 type HeaderOps struct {
 	Add    []HeaderAdd
-	Remove []string // lower-case
+	Remove []string // lower case
 }
 
-// HeaderAdd is one HeaderValueOption.
+// A HeaderAdd is a compiled HeaderValueOption, which adds one header.
 type HeaderAdd struct {
-	Name   string // lower-case; never a pseudo-header, nor host
+	Name   string // lower case; never host or a pseudo-header
 	Action corev3.HeaderValueOption_HeaderAppendAction
-	// Value may hold %operators%; a constant has none and costs nothing.
+	// Value may contain format operators. Evaluating a constant value does not
+	// allocate.
 	Value     *format.Format
 	KeepEmpty bool
 }

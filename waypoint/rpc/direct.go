@@ -13,7 +13,9 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 )
 
-// newDirect compiles a google_grpc. As in Envoy, such a service is reached as by any client of gRPC: by its address, past the mesh, and so without the waypoint's identity.
+// newDirectService compiles a google_grpc service. As in Envoy, such a service
+// is dialed directly by its address like an ordinary gRPC client would. The
+// call bypasses the mesh and does not use the waypoint's identity.
 func newDirectService(g *corev3.GrpcService_GoogleGrpc) (*Service, error) {
 	switch {
 	case g.GetChannelCredentials() != nil, len(g.GetChannelCredentialsPlugin()) > 0:
@@ -28,7 +30,8 @@ func newDirectService(g *corev3.GrpcService_GoogleGrpc) (*Service, error) {
 	return &Service{Cluster: authority, Authority: authority, Direct: &to}, nil
 }
 
-// parseTarget reads the forms of gRPC's naming document that stand for one host.
+// parseTarget parses a gRPC target URI. It accepts the forms in gRPC's naming
+// specification that denote a single host.
 func parseTarget(uri string) (authority string, to cluster.DirectTarget, ok bool) {
 	authority = uri
 	for _, scheme := range []string{"dns:///", "dns:", "ipv4:", "ipv6:"} {
@@ -40,7 +43,8 @@ func parseTarget(uri string) (authority string, to cluster.DirectTarget, ok bool
 	}
 	host, port, err := net.SplitHostPort(authority)
 	if err != nil {
-		host, port = strings.TrimSuffix(strings.TrimPrefix(authority, "["), "]"), "443" // gRPC's default
+		// gRPC's default port.
+		host, port = strings.TrimSuffix(strings.TrimPrefix(authority, "["), "]"), "443"
 	}
 	_, err = netip.ParseAddr(host)
 	isName := host != "" && host != "unix" &&
@@ -50,7 +54,7 @@ func parseTarget(uri string) (authority string, to cluster.DirectTarget, ok bool
 		(err == nil || isName) && badPort == nil && n > 0
 }
 
-// cluster returns where the service's calls go.
+// resolveCluster returns the cluster that carries the calls to s.
 func (s *Service) resolveCluster(clusters *cluster.Manager) (*cluster.Cluster, error) {
 	if s.Direct != nil {
 		return clusters.DirectCluster(s.Cluster, *s.Direct), nil

@@ -55,7 +55,9 @@ func TestGoogleGRPCTargetURIs(t *testing.T) {
 	}
 }
 
-// What was to be protected is never sent without.
+// TestCredentialsAreRejected verifies that a google_grpc service with
+// credentials is rejected, so that its calls are never sent without the
+// intended protection.
 func TestCredentialsAreRejected(t *testing.T) {
 	for _, more := range []string{
 		`"channel_credentials": {"ssl_credentials": {}}`, `"channel_credentials_plugin": [{}]`,
@@ -69,7 +71,9 @@ func TestCredentialsAreRejected(t *testing.T) {
 	}
 }
 
-// A service that is named by its address needs no cluster, and does not become one that routes or scripts could name.
+// TestDirectCallNeedsNoCluster verifies that a service that is configured by
+// address needs no cluster, and does not create one that routes or scripts
+// could use.
 func TestDirectCallNeedsNoCluster(t *testing.T) {
 	address := (&fakeService{}).serve(t)
 	m := cluster.NewManager(cluster.Options{})

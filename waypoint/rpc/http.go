@@ -15,7 +15,8 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 )
 
-// maxBody bounds the body of an answer over HTTP: what Envoy buffers by default.
+// maxHTTPBodySize is the default limit for an HTTP response body. It equals
+// Envoy's default buffer limit.
 const maxHTTPBodySize = 1 << 20
 
 // Errors for a response body that the proxy does not buffer.
@@ -26,14 +27,14 @@ var (
 
 // BodyLimit restricts the response body that DoLimited buffers.
 type BodyLimit struct {
-	// Bytes is the largest size. A larger body gives ErrResponseTooLarge.
+	// Bytes is the maximum size. A larger body results in ErrResponseTooLarge.
 	Bytes int
 	// Reserve, if not nil, is called before the buffer grows by n bytes. If it
 	// returns false, the call fails with ErrNoMemory.
 	Reserve func(n int) bool
 }
 
-// read reads r to its end.
+// readAll reads r to its end, subject to the limit l.
 func (l BodyLimit) readAll(r io.Reader) ([]byte, error) {
 	var body []byte
 	for {
@@ -56,10 +57,12 @@ func (l BodyLimit) readAll(r io.Reader) ([]byte, error) {
 	}
 }
 
-// HTTPService is a compiled http_service: where its requests go.
+// An HTTPService is a compiled http_service. It holds the destination of the
+// service's requests.
 type HTTPService struct{ Cluster, Authority, Path string }
 
-// NewHTTPService compiles one, without its timeout.
+// NewHTTPService compiles c. It ignores the timeout, which the caller must
+// apply.
 func NewHTTPService(c *corev3.HttpService) (*HTTPService, error) {
 	to := c.GetHttpUri()
 	u, err := url.Parse(to.GetUri())
@@ -74,8 +77,10 @@ func NewHTTPService(c *corev3.HttpService) (*HTTPService, error) {
 	return &HTTPService{Cluster: to.GetCluster(), Authority: u.Host, Path: u.RequestURI()}, nil
 }
 
-// Do sends a request with all of its body to the cluster, and returns the answer with all of its. It returns when there is an answer or ctx
-// ends; an answer that is cut off, or too long, is an error, beside which its head is returned. It may be called from any goroutine.
+// Do sends a request with the given body to the named cluster, and returns the
+// response headers and the whole response body. It returns when the response is
+// complete or ctx is done. If the body is truncated or exceeds 1 MiB, Do
+// returns the headers along with an error. It is safe for concurrent use.
 func Do(
 	ctx context.Context, clusters *cluster.Manager, name string, req *message.Head, body []byte,
 ) (resp *message.Head, respBody []byte, err error) {
@@ -103,7 +108,8 @@ func DoLimited(
 	return resp, respBody, wrapCallError(ctx, name, err)
 }
 
-// post sends a request and reads its answer, whose head is a.
+// roundTrip sends a request on up, reads the response headers into resp, and
+// returns the response body.
 func roundTrip(up message.Stream, req *message.Head, body []byte, resp *message.Head, limit BodyLimit) ([]byte, error) {
 	req.Fields.Set(header.ContentLength, strconv.Itoa(len(body)))
 	err := up.WriteHead(req, len(body) == 0)

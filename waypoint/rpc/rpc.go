@@ -1,10 +1,11 @@
-// Package rpc makes calls over the clusters of the configuration: gRPC, with one message and one answer or with many ([Stream]), and plain HTTP.
+// Package rpc makes calls to the configured clusters. It supports unary gRPC,
+// streaming gRPC ([Stream]) and plain HTTP.
 //
-// It is for filters that ask a service about a request. Each call is a request like any other to that cluster: its load balancing, pools,
-// circuit breakers, TLS and HBONE hold, and a service that comes back is asked again at once. A service that is named by its address (google_grpc) is
-// called in plain text, past the mesh: see direct.go.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// It is for filters that call an external service about a request. A call is
+// handled like any other request to its cluster, with the same load balancing,
+// connection pools, circuit breakers, TLS and HBONE. A service that recovers is
+// used again immediately. A service that is configured by address (google_grpc)
+// is called in plaintext and bypasses the mesh; see direct.go.
 package rpc
 
 import (
@@ -29,20 +30,22 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 )
 
-// maxAnswer bounds an answer: gRPC's usual limit.
+// maxMessageSize is the default limit for a received gRPC message. It is gRPC's
+// usual limit.
 const maxMessageSize = 4 << 20
 
-// Service is a compiled grpc_service. It is immutable.
+// A Service is a compiled grpc_service. It is immutable.
 type Service struct {
-	Cluster   string // of one that is Direct: what logs call it
+	Cluster   string // only a name for logs if Direct is set
 	Authority string
-	// Direct is set where the service is named by its address (google_grpc).
+	// Direct is set if the service is configured by address (google_grpc).
 	Direct *cluster.DirectTarget
-	// Metadata is sent with each call: name, value, name, value.
+	// Metadata holds the headers that are sent with each call, as alternating
+	// names and values.
 	Metadata []string
 }
 
-// NewService compiles a grpc_service, without its timeout.
+// NewService compiles g. It ignores the timeout, which the caller must apply.
 func NewService(g *corev3.GrpcService) (*Service, error) {
 	e := g.GetEnvoyGrpc()
 	s := &Service{Cluster: e.GetClusterName(), Authority: e.GetAuthority()}
@@ -53,7 +56,8 @@ func NewService(g *corev3.GrpcService) (*Service, error) {
 		}
 	}
 	if s.Authority == "" {
-		// Envoy sends the name of the cluster. Servers in Go refuse the bars in istiod's, "outbound|8081||ratelimit.default.svc".
+		// Envoy sends the cluster name, but Go servers reject the "|" in
+		// istiod's names, such as "outbound|8081||ratelimit.default.svc".
 		s.Authority = s.Cluster[strings.LastIndexByte(s.Cluster, '|')+1:]
 	}
 	for _, h := range g.GetInitialMetadata() {
@@ -65,7 +69,9 @@ func NewService(g *corev3.GrpcService) (*Service, error) {
 	return s, nil
 }
 
-// With returns the service with more metadata, name, value, name, value. It takes the place of what has the same name.
+// WithMetadata returns a copy of s with additional metadata, given as
+// alternating names and values. A new entry replaces existing entries with the
+// same name.
 func (s *Service) WithMetadata(metadata []string) *Service {
 	out := &Service{Cluster: s.Cluster, Authority: s.Authority, Direct: s.Direct}
 	for i := 0; i+1 < len(s.Metadata); i += 2 {
@@ -81,7 +87,7 @@ func (s *Service) WithMetadata(metadata []string) *Service {
 	return out
 }
 
-// StatusError is a call that the service has answered with an error.
+// A StatusError is a non-OK gRPC status that the service returned.
 type StatusError struct {
 	Code    int
 	Message string
@@ -89,9 +95,13 @@ type StatusError struct {
 
 func (e *StatusError) Error() string { return fmt.Sprintf("gRPC status %d: %s", e.Code, e.Message) }
 
-// Call calls a method, such as "/package.Service/Method", and fills out. It returns when there is an answer or ctx ends. Errors are
-// *StatusError, and whatever kept the answer from coming. It may be called from any goroutine. trace adds to the call's head the trace that
-// it is a part of; nil: none.
+// Call makes a unary call to method, such as "/package.Service/Method", and
+// stores the response in out. It returns when the response has arrived or ctx
+// is done. If the service returns a non-OK status, the error wraps a
+// [*StatusError].
+//
+// trace, if non-nil, is called to add tracing headers to the request. Call is
+// safe for concurrent use.
 func (s *Service) Call(
 	ctx context.Context, clusters *cluster.Manager, method string, in, out proto.Message, trace func(*message.Head),
 ) error {
@@ -101,7 +111,7 @@ func (s *Service) Call(
 			return err
 		}
 		defer call.Close()
-		_ = call.CloseSend() // what is wrong shows in the answer
+		_ = call.CloseSend() // errors surface in Receive
 		if err = call.Receive(out); err == nil {
 			err = call.Receive(&emptypb.Empty{})
 			if err == io.EOF {
@@ -116,7 +126,8 @@ func (s *Service) Call(
 	})
 }
 
-// twice makes a call, and makes it once more if the endpoint has not looked at it, because it was ending the connection.
+// retryIfUnprocessed runs call, and runs it once more if the endpoint did not
+// process it because it was closing the connection.
 func retryIfUnprocessed(ctx context.Context, call func() error) error {
 	err := call()
 	if IsUnprocessed(err) && ctx.Err() == nil {
@@ -136,13 +147,15 @@ func findCluster(clusters *cluster.Manager, name string) (*cluster.Cluster, erro
 	return c, nil
 }
 
-// Unseen tells of an error whether the service has not looked at the call, since it was ending the connection: it may be made again.
+// IsUnprocessed reports whether err means that the service did not process the
+// call because it was closing the connection. Such a call is safe to retry.
 func IsUnprocessed(err error) bool {
 	reset, ok := errors.AsType[*message.ResetError](err)
 	return ok && reset.IsRefusedStream()
 }
 
-// explain says which cluster has failed, and of a call that was ended why.
+// wrapCallError adds the cluster name to err. If ctx is done, it replaces err
+// with the context's cause. It returns nil if err is nil.
 func wrapCallError(ctx context.Context, name string, err error) error {
 	if err == nil {
 		return nil
@@ -153,17 +166,19 @@ func wrapCallError(ctx context.Context, name string, err error) error {
 	return fmt.Errorf("cluster %q: %w", name, err)
 }
 
-// line is a stream to an endpoint, until end. When ctx ends it is reset.
+// A leasedStream is the upstream stream of one call. Until it is released, it
+// is reset when ctx is done.
 type leasedStream struct {
-	ctx        context.Context //nolint:containedctx // it is the call's
+	ctx        context.Context //nolint:containedctx // the call's context
 	lease      cluster.Lease
 	stopCancel func() bool
 
-	mu       sync.Mutex // held while ctx's end resets the stream
-	released bool       // the stream may belong to somebody else
+	mu       sync.Mutex // held while cancel resets the stream
+	released bool       // another call may be using the stream
 }
 
-// connect chooses an endpoint and has a stream to it.
+// leaseStream picks an endpoint of c and leases a stream to it for the request
+// req.
 func leaseStream(ctx context.Context, c *cluster.Cluster, v message.Version, req *message.Head) (*leasedStream, error) {
 	lease, err := c.Lease(ctx, &cluster.PickContext{DynamicHost: req.Authority}, v,
 		c.BindRequest(req, netip.AddrPort{}, netip.AddrPort{}))
@@ -183,10 +198,11 @@ func (l *leasedStream) cancel() {
 	}
 }
 
-// end gives the stream back, and tells the endpoint's statistics how the call has ended.
+// release returns the stream to its pool, and records the call's result err in
+// the endpoint's statistics and outlier detection.
 func (l *leasedStream) release(err error) {
 	l.stopCancel()
-	l.mu.Lock() // cancel may be at work already
+	l.mu.Lock() // cancel may already be running
 	l.released = true
 	l.mu.Unlock()
 	host := l.lease.Host
@@ -210,10 +226,12 @@ func (l *leasedStream) release(err error) {
 	}
 }
 
-// prefix is what precedes a message: whether it is compressed, and its length.
+// messagePrefixLen is the length of the prefix of a gRPC message, which holds
+// the compressed flag and the message length.
 const messagePrefixLen = 5
 
-// frame makes a message of m as it is sent, in the memory of buf if there is enough.
+// encodeMessage encodes m as a length-prefixed gRPC message. It reuses the
+// memory of buf if that is large enough.
 func encodeMessage(buf []byte, m proto.Message) ([]byte, error) {
 	b, err := proto.MarshalOptions{}.MarshalAppend(append(buf[:0], make([]byte, messagePrefixLen)...), m)
 	if err != nil {
@@ -222,11 +240,12 @@ func encodeMessage(buf []byte, m proto.Message) ([]byte, error) {
 	if len(b)-messagePrefixLen > math.MaxInt32 {
 		return nil, errors.New("message is too large")
 	}
-	binary.BigEndian.PutUint32(b[1:], uint32(len(b)-messagePrefixLen)) //nolint:gosec // see above
+	binary.BigEndian.PutUint32(b[1:], uint32(len(b)-messagePrefixLen)) // the range is checked above
 	return b, nil
 }
 
-// begin writes the head of a call, and its first message.
+// sendRequestStart sends the headers of a gRPC call and its first encoded
+// message, if any.
 func (s *Service) sendRequestStart(up message.Stream, h *message.Head, body []byte) error {
 	if up.Version() != message.HTTP2 {
 		return errors.New("gRPC requires HTTP/2; set http2_protocol_options on the cluster")
@@ -242,7 +261,7 @@ func (s *Service) sendRequestStart(up message.Stream, h *message.Head, body []by
 	return writeAndFlush(up, body)
 }
 
-// write sends bytes of a body at once, with a head that waits.
+// writeAndFlush writes b to up and flushes it, along with any buffered headers.
 func writeAndFlush(up message.Stream, b []byte) error {
 	if len(b) > 0 {
 		if _, err := up.Write(b); err != nil {
@@ -252,7 +271,8 @@ func writeAndFlush(up message.Stream, b []byte) error {
 	return up.Flush()
 }
 
-// finalHead waits for the head of the answer, past informational ones. end: no body follows.
+// readFinalHeaders reads the final response headers into h, skipping
+// informational responses. end is true if no body follows.
 func readFinalHeaders(up message.Stream, h *message.Head) (end bool, err error) {
 	for {
 		if end, err = up.ReadHead(h); err != nil || !h.IsInformational() {
@@ -261,7 +281,8 @@ func readFinalHeaders(up message.Stream, h *message.Head) (end bool, err error) 
 	}
 }
 
-// status reads grpc-status. io.EOF: the call went well.
+// parseGRPCStatus converts the grpc-status in f to an error. It returns io.EOF
+// if the status is OK.
 func parseGRPCStatus(f *header.Fields) error {
 	if f == nil || !f.Has(header.GRPCStatus) {
 		return errors.New("response has no grpc-status")

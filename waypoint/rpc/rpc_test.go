@@ -20,7 +20,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// service is a gRPC service that answers each call with the same message, save those that it refuses to look at.
+// A fakeService is a gRPC server that responds to every call with the same
+// message. It first resets refusedStreams calls with REFUSED_STREAM.
 type fakeService struct{ refusedStreams, calls atomic.Int32 }
 
 func (s *fakeService) serve(t *testing.T) (address string) {
@@ -55,7 +56,8 @@ func (s *fakeService) serveConn(c net.Conn) {
 		var b bytes.Buffer
 		e := hpack.NewEncoder(&b)
 		for i := 0; i < len(fields); i += 2 {
-			_ = e.WriteField(hpack.HeaderField{Name: fields[i], Value: fields[i+1]}) // a Buffer does not fail
+			// Writes to a Buffer cannot fail.
+			_ = e.WriteField(hpack.HeaderField{Name: fields[i], Value: fields[i+1]})
 		}
 		return b.Bytes()
 	}
@@ -121,7 +123,8 @@ func callService(ctx context.Context, m *cluster.Manager) (string, error) {
 	return response.GetValue(), err
 }
 
-// A service that ends a connection refuses what comes on it meanwhile: such a call is made once more, and no oftener.
+// TestRefusedStreamIsRetriedOnce verifies that a call that gets REFUSED_STREAM,
+// as happens while a server closes its connection, is retried exactly once.
 func TestRefusedStreamIsRetriedOnce(t *testing.T) {
 	s := &fakeService{}
 	m := newClusterManager(t, s.serve(t), cluster.Options{})
@@ -135,9 +138,10 @@ func TestRefusedStreamIsRetriedOnce(t *testing.T) {
 	}
 }
 
-// One of two endpoints of an authorization service has died, or hangs. Calls, which may take 100 ms, all go to the other one soon.
+// TestUnresponsiveEndpointIsAvoided verifies that if one of two endpoints is
+// dead or hangs, calls with a 100 ms timeout soon all go to the other endpoint.
 func TestUnresponsiveEndpointIsAvoided(t *testing.T) {
-	hangs, err := net.Listen("tcp", "127.0.0.1:0") // and accepts nobody: the kernel does
+	hangs, err := net.Listen("tcp", "127.0.0.1:0") // only the kernel accepts connections
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -166,7 +170,7 @@ func TestUnresponsiveEndpointIsAvoided(t *testing.T) {
 
 const deadAddress = "192.0.2.1:80"
 
-// lossy is a network in which a node has died.
+// A deadNodeDialer blocks on dials to deadAddress, as if that node had died.
 type deadNodeDialer struct{ net.Dialer }
 
 func (d *deadNodeDialer) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
@@ -177,7 +181,7 @@ func (d *deadNodeDialer) DialContext(ctx context.Context, network, address strin
 	return d.Dialer.DialContext(ctx, network, address)
 }
 
-// slowly is a network on which a connection takes longer than anybody waits for an answer.
+// A slowDialer takes longer to connect than callTimeout.
 type slowDialer struct{ net.Dialer }
 
 const callTimeout = 20 * time.Millisecond
@@ -191,7 +195,8 @@ func (d *slowDialer) DialContext(ctx context.Context, network, address string) (
 	}
 }
 
-// Callers with little patience get a connection in the end, though each of them gives up before it is there.
+// TestSlowDialOutlivesCallTimeout verifies that calls eventually succeed even
+// if each one times out before a connection can be established.
 func TestSlowDialOutlivesCallTimeout(t *testing.T) {
 	m := newClusterManager(t, (&fakeService{}).serve(t), cluster.Options{Dialer: &slowDialer{}})
 	for end := time.Now().Add(time.Minute); ; {
@@ -207,7 +212,7 @@ func TestSlowDialOutlivesCallTimeout(t *testing.T) {
 	}
 }
 
-// watched counts how often a stream is reset.
+// A resetCountingStream counts the calls to Reset.
 type resetCountingStream struct {
 	message.Stream
 	resets atomic.Int32
@@ -218,7 +223,9 @@ func (w *resetCountingStream) Reset(code message.ResetCode) {
 	w.Stream.Reset(code)
 }
 
-// The time of a call may end while it is given back. Its stream, which may be HTTP/1.1's, belongs to the next call then.
+// TestCancelAfterReleaseDoesNotReset verifies that a context that expires while
+// a call is being released does not reset the stream. With HTTP/1.1, the stream
+// may already belong to the next call.
 func TestCancelAfterReleaseDoesNotReset(t *testing.T) {
 	m := newClusterManager(t, new(fakeService).serve(t), cluster.Options{})
 	l, err := leaseStream(t.Context(), m.Get("service"), message.HTTP2,
@@ -235,7 +242,8 @@ func TestCancelAfterReleaseDoesNotReset(t *testing.T) {
 	}
 }
 
-// Only a name takes the place of metadata, and no value that is spelled as one.
+// TestWithMetadataReplacesByName verifies that an entry is replaced only by one
+// with the same name, and not by a value that equals its name.
 func TestWithMetadataReplacesByName(t *testing.T) {
 	s := &Service{Metadata: []string{"tenant", "a", "token", "b"}}
 	if got := s.WithMetadata([]string{"key", "token", "tenant", "c"}).Metadata; !slices.Equal(got,

@@ -16,7 +16,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// Stream is a call with many messages both ways. One goroutine may send while another receives; Close ends both, and comes last.
+// A Stream is a bidirectional streaming gRPC call. One goroutine may send while
+// another receives. Close ends both directions and must be called last.
 type Stream struct {
 	// Limit restricts each received message. It may be set before the first
 	// Receive. If Limit.Bytes is 0, gRPC's usual limit of 4 MiB applies.
@@ -24,13 +25,15 @@ type Stream struct {
 
 	leased           *leasedStream
 	cluster          string
-	responseHeaders  *message.Head // of the answer; nil: it has not come
+	responseHeaders  *message.Head // nil until they have arrived
 	sendBuf, recvBuf []byte
 	endErr           error
 }
 
-// Open calls a method, such as "/package.Service/Method", with a first message, or with nil for none. It returns when that has been sent; the service's head comes with the first
-// message that is received. When ctx ends the call does. trace is that of [Service.Call].
+// Open starts a call to method, such as "/package.Service/Method", and sends
+// first as its first message unless first is nil. It does not wait for the
+// response headers. The call is canceled when ctx is done. trace is as for
+// [Service.Call].
 func (s *Service) Open(
 	ctx context.Context, clusters *cluster.Manager, method string, first proto.Message, trace func(*message.Head),
 ) (*Stream, error) {
@@ -59,7 +62,7 @@ func (s *Service) Open(
 	return &Stream{leased: l, cluster: s.Cluster}, nil
 }
 
-// Send sends another message.
+// Send sends the message m to the service.
 func (s *Stream) Send(m proto.Message) (err error) {
 	if s.sendBuf, err = encodeMessage(s.sendBuf, m); err != nil {
 		return err
@@ -71,13 +74,16 @@ func (s *Stream) Send(m proto.Message) (err error) {
 	return wrapCallError(s.leased.ctx, s.cluster, err)
 }
 
-// CloseSend tells the service that no more messages come.
+// CloseSend signals to the service that no more messages will be sent.
 func (s *Stream) CloseSend() error { return s.leased.lease.Stream.CloseWrite(nil) }
 
-// maxKept is how long a message may be whose memory serves the next one.
+// maxRetainedBuffer is the size of the largest message buffer that is reused
+// for the next message.
 const maxRetainedBuffer = 64 << 10
 
-// Receive waits for the next message. io.EOF: the service has ended the call, and it went well; a *[StatusError]: it did not.
+// Receive waits for the next message and stores it in m. It returns io.EOF if
+// the service has ended the call with an OK status. For any other status, the
+// error wraps a [*StatusError].
 func (s *Stream) Receive(m proto.Message) error {
 	err := s.receive(m)
 	if err != nil {
@@ -89,7 +95,8 @@ func (s *Stream) Receive(m proto.Message) error {
 	return wrapCallError(s.leased.ctx, s.cluster, err)
 }
 
-// Head waits for the head of the answer. Its errors are those of Receive, which waits for it, too.
+// Head waits for the response headers and returns them. It fails in the same
+// cases as [Stream.Receive], which also waits for the headers.
 func (s *Stream) Head() (*message.Head, error) {
 	if s.responseHeaders != nil {
 		return s.responseHeaders, nil
@@ -108,7 +115,8 @@ func (s *Stream) Head() (*message.Head, error) {
 	return s.responseHeaders, s.endErr
 }
 
-// Trailer are the trailers of an answer that has ended; nil: there are none.
+// Trailer returns the trailers of a finished response, or nil if there are
+// none.
 func (s *Stream) Trailer() *header.Fields { return s.leased.lease.Stream.Trailer() }
 
 func (s *Stream) receive(m proto.Message) error {
@@ -145,10 +153,12 @@ func (s *Stream) receive(m proto.Message) error {
 	return proto.Unmarshal(b, m)
 }
 
-// Close ends the call. The service sees a stream that is given up, unless it has ended the call itself.
+// Close ends the call and releases its stream. The service sees a reset, unless
+// it has already ended the call.
 func (s *Stream) Close() {
 	err := s.endErr
-	if err == nil { // both may go on for as long as they like: that this side ends it says nothing bad of the endpoint
+	// Closing a stream that is still open is not a failure of the endpoint.
+	if err == nil {
 		s.leased.lease.Stream.Reset(message.Cancel)
 	}
 	if err == io.EOF {

@@ -1,13 +1,15 @@
-// Package sniff looks at the first bytes that a client says in a tunnel, before anything is done with them: which protocol it speaks, as Envoy's
-// http_inspector does, and the server name in its TLS hello, as tls_inspector does. The bytes stay, and go on to whoever serves the connection.
+// Package sniff inspects the first bytes that a client sends in a tunnel. It
+// detects the protocol, like Envoy's http_inspector, and the server name in a
+// TLS ClientHello, like tls_inspector. The bytes are retained, so that they can
+// be passed to the code that serves the connection.
 //
-//	o := sniff.Open(conn, dispatch.InspectTimeout) // one limit for all that is asked
-//	protocol, err := o.Protocol()                  // ErrLate: the client said too little in time
-//	hello, err := o.Hello()
-//	serve(conn, o.Bytes())
+//	in := sniff.NewInspector(conn, timeout) // one timeout for all inspection
+//	protocol, err := in.Protocol()          // ErrTimeout if too little arrived
+//	hello, err := in.Hello()
+//	serve(conn, in.Bytes())
 //
-// Where Envoy takes bytes for something that a lenient server would not, we are on the safe side: what nearly is an HTTP request counts as one, and a
-// hello that begins as TLS and makes no sense is [Unreadable] rather than no TLS, because a policy about its name can't be asked.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// Where a lenient server could interpret the bytes differently from Envoy, this
+// package chooses the safer result. Input that is almost an HTTP request counts
+// as HTTP. Input that starts like TLS but cannot be parsed is [Unreadable]
+// instead of [NotTLS], because a policy on its server name cannot be evaluated.
 package sniff

@@ -5,32 +5,38 @@ import (
 	"slices"
 )
 
-// Kind says what a connection's first bytes are to TLS.
+// A HelloKind classifies the first bytes of a connection with respect to TLS.
 type HelloKind uint8
 
-// The kinds.
+// The possible results of TLS inspection.
 const (
-	// NotTLS: another protocol, or a client that has not said anything.
+	// NotTLS means that the client uses another protocol or has sent nothing.
 	NotTLS HelloKind = iota
-	// TLS: a hello that was understood.
+	// TLS means that a ClientHello was parsed.
 	TLS
-	// Unreadable: the client began as TLS does and did not say a hello that can be understood. Its server may understand it all the same.
+	// Unreadable means that the input starts like TLS but is not a ClientHello
+	// that can be parsed. The upstream server may still accept it.
 	Unreadable
 )
 
-// Hello is what a client's TLS hello says (RFC 8446, 4.1.2).
+// Hello is the result of inspecting a client's TLS ClientHello (RFC 8446,
+// 4.1.2).
 type Hello struct {
 	Kind HelloKind
-	// ServerName is the SNI, with small letters as Envoy has it; "" if there is none. With Encrypted Client Hello it is the outer one.
+	// ServerName is the SNI, in lower case as in Envoy, or "" if there is none.
+	// With Encrypted Client Hello it is the outer name.
 	ServerName string
 }
 
-// maxHello is how many bytes a hello may take, with its record headers: as in Envoy, which closes the connection when it is longer. Hellos with
-// post-quantum key shares are some 2 KiB long.
+// maxHelloSize is the largest size of a ClientHello, including record headers.
+// Envoy has the same limit and closes the connection beyond it. A ClientHello
+// with post-quantum key shares has about 2 KiB.
 const maxHelloSize = 16 << 10
 
-// Hello reads on until it is clear whether the client speaks TLS, and what its hello says. An error is ErrLate or that of the connection, if the
-// client has said nothing; one that stops within its hello is Unreadable.
+// Hello reads until it can determine whether the client uses TLS, and returns
+// the ClientHello's server name. It returns [ErrTimeout] or a connection error
+// only if the client has sent nothing. An incomplete ClientHello is
+// [Unreadable].
 func (o *Inspector) Hello() (Hello, error) {
 	for {
 		if h, done := o.parser.parse(o.buf); done {
@@ -45,11 +51,12 @@ func (o *Inspector) Hello() (Hello, error) {
 	}
 }
 
-// helloReader puts a hello together, which may come in any number of reads and TLS records.
+// A helloParser reassembles a ClientHello that may be split across any number
+// of reads and TLS records.
 type helloParser struct {
-	offset          int    // the first byte that it has not looked at
-	recordRemaining int    // what is left of the record there
-	message         []byte // the handshake message so far, without record headers
+	offset          int    // first byte that has not been parsed
+	recordRemaining int    // bytes left in the current record
+	message         []byte // so far, without record headers
 }
 
 const (
@@ -60,15 +67,18 @@ const (
 	maxRecordSize       = 1 << 14
 	minRecordType       = 20 // change_cipher_spec
 	maxRecordType       = 24 // heartbeat
-	extensionServerName = 0  // of the extension
+	extensionServerName = 0
 )
 
-// read looks at what has come since the last call; b has all bytes from the connection's beginning. clear is false while more are needed.
+// parse processes the bytes that were added to b since the last call. b must
+// hold all bytes from the start of the connection. done is false if more bytes
+// are needed.
 func (h *helloParser) parse(b []byte) (hello Hello, done bool) {
 	if len(b) == 0 {
 		return Hello{}, false
 	}
-	// No text begins like this. Of a record's other fields servers are not all strict.
+	// No text protocol starts with a TLS record type. Only the type is checked
+	// here, because not all servers are strict about the other record fields.
 	if b[0] < minRecordType || b[0] > maxRecordType {
 		return Hello{}, true
 	}
@@ -98,7 +108,8 @@ func (h *helloParser) parse(b []byte) (hello Hello, done bool) {
 			switch {
 			case h.message[0] != typeClientHello, length > maxHelloSize, len(h.message) > length,
 				len(h.message) == length && h.recordRemaining > 0:
-				return bad, true // nothing may stand behind the hello in its record
+				// The ClientHello must end together with its record.
+				return bad, true
 			case len(h.message) == length && h.offset <= maxHelloSize:
 				name, ok := parseServerName(h.message[messageHeaderLen:])
 				h.message = nil
@@ -114,7 +125,9 @@ func (h *helloParser) parse(b []byte) (hello Hello, done bool) {
 	}
 }
 
-// serverName finds the SNI in a ClientHello. ok is false where Envoy's TLS library does not understand the hello, or closes the connection for it.
+// parseServerName returns the SNI of a ClientHello message. ok is false if
+// Envoy's TLS library would fail to parse the message or would close the
+// connection.
 func parseServerName(message []byte) (name string, ok bool) {
 	b := tlsCursor(message)
 	version := b.take(2)
@@ -150,12 +163,14 @@ func parseServerName(message []byte) (name string, ok bool) {
 	}
 	slices.Sort(seen)
 	if len(slices.Compact(seen)) < len(seen) {
-		return "", false // one server might go by the first, another by the last
+		// Servers could disagree on which of the duplicate extensions applies.
+		return "", false
 	}
 	return name, true
 }
 
-// hostName reads the extension server_name (RFC 6066, 3): a list that holds one name.
+// parseSNIExtension parses the server_name extension (RFC 6066, 3), which must
+// be a list of exactly one host name.
 func parseSNIExtension(b tlsCursor) (string, bool) {
 	list := b.takeVector(2)
 	kind := list.take(1)
@@ -167,8 +182,10 @@ func parseSNIExtension(b tlsCursor) (string, bool) {
 	return LowerServerName(string(name)), true
 }
 
-// LowerName puts the ASCII letters of a server name in lower case, as Envoy does, and leaves every other byte alone: with Unicode's
-// rules the Kelvin sign is a k, and a client could send a name that a policy takes for another.
+// LowerServerName converts the ASCII letters in name to lower case, as Envoy
+// does, and leaves all other bytes unchanged. Unicode case mapping would turn
+// the Kelvin sign into "k", which would let a client send a name that a policy
+// mistakes for another.
 func LowerServerName(name string) string {
 	b := []byte(name)
 	for i, c := range b {
@@ -179,7 +196,9 @@ func LowerServerName(name string) string {
 	return string(b)
 }
 
-// fields takes a TLS structure apart. When it is too short for what is asked it becomes nil, and stays so; an empty one is not nil.
+// A tlsCursor consumes the fields of a TLS structure in order. It becomes nil,
+// and stays nil, if a read exceeds its length. A cursor that is merely
+// exhausted is empty but not nil.
 type tlsCursor []byte
 
 func (f *tlsCursor) take(n int) tlsCursor {
@@ -192,7 +211,8 @@ func (f *tlsCursor) take(n int) tlsCursor {
 	return part
 }
 
-// vector takes bytes that have their number before them, in size bytes.
+// takeVector consumes a vector whose length is given by a prefix of size bytes,
+// and returns its contents.
 func (f *tlsCursor) takeVector(size int) tlsCursor {
 	n := 0
 	for _, c := range f.take(size) {

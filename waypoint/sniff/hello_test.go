@@ -12,13 +12,14 @@ import (
 	"time"
 )
 
-// hello is a ClientHello to be put together, well formed unless a test says otherwise.
+// A helloBuilder builds a ClientHello. It is well formed unless a test modifies
+// it.
 type helloBuilder struct {
 	version                        uint16
 	session, ciphers, compressions []byte
-	extensions                     []byte // nil: the message ends before them
+	extensions                     []byte // if nil, the extension block is omitted
 	trailingBytes                  []byte
-	recordSize                     int // bytes in a record; 0: all
+	recordSize                     int // 0 for the maximum record size
 	recordVersion                  uint16
 }
 
@@ -34,7 +35,7 @@ func newValidHello(extensions ...[]byte) helloBuilder {
 }
 
 func withLengthPrefix(size int, b []byte) []byte {
-	n := binary.BigEndian.AppendUint32(nil, uint32(len(b))) //nolint:gosec // short
+	n := binary.BigEndian.AppendUint32(nil, uint32(len(b))) // b is short
 	return append(n[4-size:], b...)
 }
 
@@ -84,8 +85,10 @@ func inspectHello(in []byte, readSize int) (Hello, []byte, error) {
 	return h, o.Bytes(), err
 }
 
-// What Envoy 1.40's tls_inspector makes of a hello was seen with the same bytes: where it finds a name, so do we, and the same. Where it takes a
-// hello that it does not understand for no TLS, or closes the connection, ours is Unreadable.
+// TestHelloMatchesEnvoy uses inputs that were also sent to the tls_inspector of
+// Envoy 1.40. Where Envoy finds a name, this package must find the same name.
+// Where Envoy treats an unparsable ClientHello as plaintext or closes the
+// connection, the result must be Unreadable.
 func TestHelloMatchesEnvoy(t *testing.T) {
 	edit := func(f func(*helloBuilder), extensions ...[]byte) []byte {
 		h := newValidHello(extensions...)
@@ -207,7 +210,7 @@ func TestHelloMatchesEnvoy(t *testing.T) {
 	}
 }
 
-// recorded is a connection of which a TLS client's first bytes are wanted.
+// A recordingConn captures the bytes that a TLS client writes.
 type recordingConn struct {
 	net.Conn
 	written bytes.Buffer
@@ -218,12 +221,13 @@ func (r *recordingConn) Read([]byte) (int, error)         { return 0, io.EOF }
 func (r *recordingConn) SetWriteDeadline(time.Time) error { return nil }
 func (r *recordingConn) Close() error                     { return nil }
 
-// goHello is what Go's own client says, with a post-quantum key share.
+// goClientHello returns the ClientHello of Go's TLS client, which has a
+// post-quantum key share.
 func goClientHello(name string) []byte {
 	r := &recordingConn{}
 	_ = tls.Client(r, &tls.Config{
 		ServerName: name, NextProtos: []string{"h2", "http/1.1"}, MinVersion: tls.VersionTLS12,
-	}).Handshake() // ends for want of an answer
+	}).Handshake() // fails because no server responds
 	return r.written.Bytes()
 }
 
@@ -234,7 +238,7 @@ func TestHelloParsesGoClient(t *testing.T) {
 	}
 }
 
-// saying is a connection with a TLS server that hears these bytes.
+// A replayConn feeds fixed bytes to a TLS server.
 type replayConn struct {
 	recordingConn
 	r io.Reader
@@ -242,8 +246,9 @@ type replayConn struct {
 
 func (s *replayConn) Read(p []byte) (int, error) { return s.r.Read(p) }
 
-// FuzzHello: a server that understands a hello, here Go's, never sees another name than policy does; and the pieces in which the bytes come
-// make no difference.
+// FuzzHello verifies that if Go's TLS server parses a ClientHello, it sees the
+// same server name as policies do. It also verifies that the result does not
+// depend on how the input is split into reads.
 func FuzzHello(f *testing.F) {
 	f.Add(goClientHello("app.example"))
 	f.Add(newValidHello(sniExtension("app.example")).bytes())

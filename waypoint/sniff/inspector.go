@@ -7,25 +7,30 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// ErrLate tells that the time for inspection is over and the client has said too little. The connection is as it was, and can go on.
+// ErrTimeout means that the inspection timeout expired before the client sent
+// enough data. The connection is still usable.
 var ErrTimeout = errors.New("timed out waiting for enough client data to detect the protocol")
 
-// Opening is how a client begins a connection. It belongs to one goroutine.
+// An Inspector reads and retains the first bytes of a connection, to detect its
+// protocol and TLS server name. It is not safe for concurrent use.
 type Inspector struct {
 	conn     message.Conn
-	deadline time.Time // no limit if zero
+	deadline time.Time // zero for no limit
 	buf      []byte
 	parser   helloParser
 }
 
-// Open begins to look at a connection. within limits all waiting for the client together (xDS: listener_filters_timeout); 0: no limit.
+// NewInspector returns an Inspector for conn. timeout limits the total time
+// spent waiting for the client (listener_filters_timeout), and 0 means no
+// limit.
 func NewInspector(conn message.Conn, timeout time.Duration) *Inspector {
 	o := &Inspector{conn: conn}
 	o.SetTimeout(timeout)
 	return o
 }
 
-// Extend begins a new limit.
+// SetTimeout replaces the inspection deadline with one that is timeout from
+// now. Zero means no limit.
 func (o *Inspector) SetTimeout(timeout time.Duration) {
 	o.deadline = time.Time{}
 	if timeout > 0 {
@@ -33,7 +38,8 @@ func (o *Inspector) SetTimeout(timeout time.Duration) {
 	}
 }
 
-// Bytes are those that have been read off the connection; none if o is nil.
+// Bytes returns the bytes that have been read from the connection. It returns
+// nil if o is nil.
 func (o *Inspector) Bytes() []byte {
 	if o == nil {
 		return nil
@@ -41,7 +47,7 @@ func (o *Inspector) Bytes() []byte {
 	return o.buf
 }
 
-// Begin waits until the client has said something.
+// WaitForData blocks until at least one byte has been read from the client.
 func (o *Inspector) WaitForData() error {
 	if len(o.buf) > 0 {
 		return nil
@@ -49,16 +55,19 @@ func (o *Inspector) WaitForData() error {
 	return o.readMore()
 }
 
-// firstRead is the first read's size: idle tunnels wait in it.
+// firstReadSize is the size of the first read from a tunnel. It is small
+// because idle tunnels block in that read.
 const firstReadSize = 64
 
-// patient is a connection that can be waited for without an end to it.
+// A timedWaiter is a connection that can wait for data with a timeout, and
+// stays usable if the timeout expires.
 type timedWaiter interface {
 	// AwaitFor waits until Read would not block, and returns false after d.
 	AwaitFor(d time.Duration) bool
 }
 
-// more reads on. It returns an error only if nothing came.
+// readMore reads more bytes from the connection. It returns an error only if it
+// read none.
 func (o *Inspector) readMore() error {
 	if len(o.buf) == cap(o.buf) {
 		grown := make([]byte, len(o.buf), max(firstReadSize, 4*cap(o.buf)))
@@ -71,7 +80,7 @@ func (o *Inspector) readMore() error {
 	n, err := o.conn.Read(o.buf[len(o.buf):cap(o.buf)])
 	o.buf = o.buf[:len(o.buf)+n]
 	if n > 0 {
-		return nil // an error comes again
+		return nil // the next Read repeats any error
 	}
 	return err
 }

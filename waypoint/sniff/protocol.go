@@ -8,17 +8,25 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-// Preface is how an HTTP/2 client with prior knowledge begins (RFC 9113, 3.4).
+// HTTP2Preface is the connection preface that an HTTP/2 client with prior
+// knowledge sends (RFC 9113, 3.4).
 const HTTP2Preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
-// maxLine bounds what is read for the end of a first line: Envoy's http_inspector closes the connection when it has 64 KiB without one.
+// maxFirstLine limits how many bytes are read to find the end of the first
+// line. Envoy's http_inspector also closes the connection after 64 KiB without
+// a line ending.
 const maxFirstLine = 64 << 10
 
-// errLongLine tells that a client said maxLine bytes that may be a request's first line, and no end of it.
+// errFirstLineTooLong means that the client sent maxFirstLine bytes that could
+// be a request line, without a line ending.
 var errFirstLineTooLong = errors.New("cannot detect the protocol: the first line looks like HTTP but exceeds 64 KiB")
 
-// Protocol reads until the protocol is clear: HTTP/2's preface, or a first line that ends in an HTTP version. Bytes that are no HTTP, and those of a
-// client that ended before the end of its line, are program.Unknown. An error is ErrLate, or says why the connection can't go on.
+// Protocol reads until it can determine the protocol, from the HTTP/2 preface
+// or from the first line. It returns [compiled.UnknownProtocol] for input that
+// is not HTTP, and if the client closes before the end of its first line.
+//
+// If the error is [ErrTimeout], the connection is still usable. Any other error
+// means that it cannot be served.
 func (o *Inspector) Protocol() (compiled.SniffedProtocol, error) {
 	for {
 		if p, done := classifyProtocol(o.buf); done {
@@ -29,8 +37,10 @@ func (o *Inspector) Protocol() (compiled.SniffedProtocol, error) {
 		}
 		if err := o.readMore(); err != nil {
 			if rest, _ := skipEmptyLines(o.buf); bytes.IndexByte(rest, '\n') >= 0 {
-				// A whole line that is not clear yet: HTTP/2's preface, cut short. An HTTP server may take it for a request, so it does not
-				// get the TCP chain; our HTTP/2 server refuses it.
+				// A complete line that is still ambiguous is a truncated HTTP/2
+				// preface. An HTTP server could interpret it as a request, so
+				// it must not reach the TCP chain. The HTTP/2 server rejects
+				// it.
 				return compiled.H2C, nil
 			}
 			if errors.Is(err, ErrTimeout) || len(o.buf) == 0 {
@@ -41,15 +51,21 @@ func (o *Inspector) Protocol() (compiled.SniffedProtocol, error) {
 	}
 }
 
-// classify tells the protocol of a connection's first bytes; clear is false while more are needed.
+// classifyProtocol determines the protocol from the first bytes of a
+// connection. done is false if more bytes are needed.
 //
-// As in Envoy's inspector a method that nobody knows is HTTP, and every version but 1.1 counts as HTTP/1.0, for which istiod has a chain of its own
-// or none: then the bytes go to the TCP chain, whose policies allow nothing by method or path and deny whoever such a policy might mean. So does a
-// line without a version (HTTP/0.9).
+// As in Envoy's inspector, an unknown method counts as HTTP. Every version
+// other than 1.1 counts as HTTP/1.0, and so does a line without a version
+// (HTTP/0.9). If istiod has no chain for HTTP/1.0, such traffic reaches the TCP
+// chain. There, ALLOW rules on method or path match nothing, and DENY rules
+// deny every client that they could apply to.
 //
-// Two things are otherwise. A first word that is not in capitals is no method, so a client of another protocol does not wait for a line that never
-// ends. And a line that is nearly HTTP/1.1 (a space in its path, a version such as HTTP/1.10) is taken for it, and refused by the codec: a
-// server might read it as a request, which Envoy passes on as bytes.
+// There are two differences from Envoy. First, a word that is not in upper case
+// is not a method, so that a client of another protocol does not wait for a
+// line that never ends. Second, a line that is almost HTTP/1.1, such as one
+// with a space in its path or the version HTTP/1.10, counts as HTTP/1.1 and is
+// rejected by the codec. Envoy forwards it as opaque bytes, although a server
+// might parse it as a request.
 func classifyProtocol(b []byte) (p compiled.SniffedProtocol, done bool) {
 	if b, done = skipEmptyLines(b); !done {
 		return compiled.UnknownProtocol, false
@@ -77,7 +93,8 @@ func classifyProtocol(b []byte) (p compiled.SniffedProtocol, done bool) {
 	case end < 0:
 		return compiled.UnknownProtocol, false
 	}
-	words := bytes.FieldsFunc(b[:end], func(r rune) bool { return r <= ' ' }) // what servers skip between words and at the line's end
+	// Servers skip these characters between words and at the end of the line.
+	words := bytes.FieldsFunc(b[:end], func(r rune) bool { return r <= ' ' })
 	switch {
 	case len(words) < 2:
 		return compiled.UnknownProtocol, true
@@ -91,14 +108,16 @@ func classifyProtocol(b []byte) (p compiled.SniffedProtocol, done bool) {
 	return compiled.UnknownProtocol, true
 }
 
-// isOtherVersion tells whether a word is an HTTP version, and not 1.1.
+// isOtherVersion reports whether w is an HTTP version other than HTTP/1.1.
 func isOtherVersion(w []byte) bool {
 	_, _, ok := http.ParseHTTPVersion(string(w))
 	return ok && string(w) != "HTTP/1.1"
 }
 
-// skipEmptyLines takes empty lines off, as HTTP servers do before a request, one (RFC 9112, 2.2) or, like nginx and Node.js, any number: else a
-// client could take its requests past what the HTTP chain does. clear is false while more of them may come.
+// skipEmptyLines removes leading empty lines from b. HTTP servers skip one
+// empty line before a request (RFC 9112, 2.2), and nginx and Node.js skip any
+// number. Without this, a client could bypass the HTTP chain. done is false if
+// more empty lines may follow.
 func skipEmptyLines(b []byte) (rest []byte, done bool) {
 	for {
 		switch {
@@ -112,5 +131,5 @@ func skipEmptyLines(b []byte) (rest []byte, done bool) {
 	}
 }
 
-// maxMethod is longer than any registered method.
+// maxMethodLen exceeds the length of every registered HTTP method.
 const maxMethodLen = 32

@@ -13,9 +13,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// client says something in pieces, and ends.
+// A chunkedConn returns fixed input in reads of at most readSize bytes, and
+// then EOF.
 type chunkedConn struct {
-	message.Conn // nobody asks for more than Read
+	message.Conn // nil; only Read is called
 	r            *bytes.Reader
 	readSize     int
 }
@@ -28,7 +29,9 @@ func detectProtocol(in string, readSize int) (compiled.SniffedProtocol, []byte, 
 	return p, o.Bytes(), err
 }
 
-// What Envoy 1.40's http_inspector says of the same lines; where it differs, the line says so.
+// TestProtocolMatchesEnvoy verifies that the detected protocol matches the
+// result of Envoy 1.40's http_inspector, except where a comment notes a
+// difference.
 func TestProtocolMatchesEnvoy(t *testing.T) {
 	long := func(version string) string { return "GET /" + strings.Repeat("a", 60_000) + " " + version + "\r\n" }
 	for protocol, lines := range map[compiled.SniffedProtocol][]string{
@@ -36,7 +39,7 @@ func TestProtocolMatchesEnvoy(t *testing.T) {
 			"GET / HTTP/1.1\r\n", "GET / HTTP/1.1\n", "GET / HTTP/1.1 \r\n", "GET  / HTTP/1.1\r\n",
 			"GET http://a/b HTTP/1.1\r\n", "CONNECT a:80 HTTP/1.1\r\n", "FOO / HTTP/1.1\r\n",
 			"PRI * HTTP/1.1\r\n", long("HTTP/1.1"),
-			// To Envoy these are no HTTP; a server may think otherwise.
+			// Envoy does not treat these as HTTP, but a server might.
 			"GET /a b HTTP/1.1\r\n", "GET / HTTP/1.10\r\n", "GET / HTTP/11\r\n", "GET / HTTP/1.1;\r\n",
 			"GET / http/1.1\r\n", "\r\nGET / HTTP/1.1\r\n",
 		},
@@ -44,13 +47,15 @@ func TestProtocolMatchesEnvoy(t *testing.T) {
 			"GET / HTTP/1.0\r\n", "GET / HTTP/1.0\n", "GET http://a/b HTTP/1.0\r\n", "OPTIONS * HTTP/1.0\r\n",
 			"FOO / HTTP/1.0\r\n", "GET / HTTP/0.9\r\n", "GET / HTTP/1.2\r\n", "GET / HTTP/2.0\r\n",
 			"GET /\r\n", "GET / \r\n", "PRI * HTTP/2.0\r\n\r\nSM\r\n\rx", long("HTTP/1.0"),
-			"\r\nGET / HTTP/1.0\r\n", // no HTTP to Envoy, which comes to the same
+			// Envoy treats this as not HTTP, which has the same effect.
+			"\r\nGET / HTTP/1.0\r\n",
 		},
 		compiled.H2C: {HTTP2Preface},
 		compiled.UnknownProtocol: {
 			"hello\r\n", "SELECT 1\r\n", "EHLO a\r\n", "?!bytes", "GET\r\n", "GET \r\n", "GET / HT", "\x16\x03\x01",
 			" GET / HTTP/1.1\r\n", "A/B / HTTP/1.1\r\n",
-			"get / HTTP/1.1\r\n", // HTTP to Envoy, which waits for the end of the line
+			// Envoy waits for the end of the line and treats this as HTTP.
+			"get / HTTP/1.1\r\n",
 		},
 	} {
 		for _, in := range lines {
@@ -67,8 +72,10 @@ func TestProtocolMatchesEnvoy(t *testing.T) {
 	}
 }
 
-// FuzzProtocol: the first bytes of a tunnel mean the same in whatever pieces they come, none of them are lost, and what an HTTP server would
-// take for a request of HTTP/1.1 never gets the TCP chain, whose policies know no method or path.
+// FuzzProtocol verifies that the detected protocol does not depend on how the
+// input is split into reads, and that no bytes are lost. It also verifies that
+// input that an HTTP server would parse as an HTTP/1.1 request never reaches
+// the TCP chain, whose policies cannot match a method or path.
 func FuzzProtocol(f *testing.F) {
 	for _, s := range []string{
 		"GET / HTTP/1.1\r\nHost: a\r\n\r\n", HTTP2Preface, "\r\n" + HTTP2Preface, "\r\nGET / HTTP/1.0\r\n\r\n",
@@ -100,12 +107,14 @@ func FuzzProtocol(f *testing.F) {
 	})
 }
 
-// isMethod: a word in other letters is none here; see classify.
+// isMethod reports whether classifyProtocol accepts s as a method.
 func isMethod(s string) bool {
 	return len(s) <= maxMethodLen && strings.Trim(s, "ABCDEFGHIJKLMNOPQRSTUVWXYZ-_") == ""
 }
 
-// An HTTP server behind the TCP chain may take the first line of HTTP/2's preface for a request; half a line it does not.
+// TestTruncatedPrefaceIsHTTP2 verifies that a truncated HTTP/2 preface counts
+// as HTTP/2 once its first line is complete. An HTTP server behind the TCP
+// chain could interpret that line as a request.
 func TestTruncatedPrefaceIsHTTP2(t *testing.T) {
 	for in, want := range map[string]compiled.SniffedProtocol{
 		"PRI * HTTP/2.0\r\n\r\n": compiled.H2C, "\r\nPRI * HTTP/2.0\r\n": compiled.H2C,
@@ -118,7 +127,9 @@ func TestTruncatedPrefaceIsHTTP2(t *testing.T) {
 	}
 }
 
-// nginx and Node.js take a request behind any number of empty lines. Ours refuses it, so it must not get the TCP chain.
+// TestLeadingEmptyLinesAreSkipped verifies that a request after several empty
+// lines is detected as HTTP. nginx and Node.js accept such a request, so it
+// must reach the HTTP codec, which rejects it, and not the TCP chain.
 func TestLeadingEmptyLinesAreSkipped(t *testing.T) {
 	for in, want := range map[string]compiled.SniffedProtocol{
 		"\r\n\r\nGET /admin HTTP/1.1\r\n": compiled.HTTP11, "\n\r\n\nGET /admin HTTP/1.1\r\n": compiled.HTTP11,

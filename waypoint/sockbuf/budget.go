@@ -1,12 +1,10 @@
 // Package sockbuf keeps the kernel's socket buffers within a memory budget.
 //
 // Linux grows a TCP socket's buffers to several megabytes while data moves
-// quickly. If the proxy's other peer then slows down, the buffers stay full, and
-// cgroup v2 charges them to the pod. A [Budget] leaves the kernel's automatic
-// tuning alone while the buffers of all busy sockets fit, so distant peers keep
-// their throughput. When they no longer fit, it shrinks them.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// quickly. If the proxy's other peer then slows down, the buffers stay full,
+// and cgroup v2 charges them to the pod. A [Budget] leaves the kernel's
+// automatic tuning alone while the buffers of all busy sockets fit, so distant
+// peers keep their throughput. When they no longer fit, it shrinks them.
 package sockbuf
 
 import (
@@ -16,30 +14,34 @@ import (
 )
 
 const (
-	// firstCheck is how many bytes a socket transfers before its buffer counts.
-	// Sockets that carry only small messages never cost a system call.
+	// firstCheckBytes is the number of bytes that a socket transfers before its
+	// buffer counts against the budget. Sockets that carry only small messages
+	// never cost a system call.
 	firstCheckBytes = 16 << 10
-	// checkEvery is the most bytes between two checks. The kernel at most doubles a
-	// buffer per round trip, so it cannot grow far in that time.
+	// maxCheckBytes is the maximum number of bytes transferred between two
+	// checks of a buffer. The kernel at most doubles a buffer per round trip,
+	// so it cannot grow far in that time.
 	maxCheckBytes = 256 << 10
-	// minSize is the smallest buffer. It holds about ten Ethernet segments.
+	// minBufferSize is the smallest size to which a buffer is shrunk. It holds
+	// about ten Ethernet segments.
 	minBufferSize = 16 << 10
-	// minSegments raises that on links with large segments. If the window is smaller
-	// than a segment, the sender pauses for 200 ms before each one.
+	// minSegments is the minimum number of TCP segments that a buffer must
+	// hold, which matters on links with large segments. If the window is
+	// smaller than a segment, the sender pauses for 200 ms before each one.
 	minSegments = 4
-	// sweepEvery limits how often idle buffers are looked for, since that takes one
-	// system call per socket.
+	// sweepInterval is the minimum time between scans for idle buffers, which
+	// take one system call per socket.
 	sweepInterval = time.Second
 )
 
 // A Budget limits the total size of the buffers of busy sockets. The total can
-// exceed the limit by 16 KiB or four segments per buffer, whichever is more.
-// A Budget is safe for concurrent use.
+// exceed the limit by 16 KiB or four segments per buffer, whichever is more. A
+// Budget is safe for concurrent use.
 type Budget struct {
 	limit func() int64
 
 	mu          sync.Mutex
-	busyBuffers map[*Buffer]int64 // the size of each buffer that counts
+	busyBuffers map[*Buffer]int64 // size of each counted buffer
 	total       int64
 	lastSweep   time.Time
 }
@@ -49,7 +51,8 @@ func NewBudget(limit func() int64) *Budget {
 	return &Budget{limit: limit, busyBuffers: map[*Buffer]int64{}}
 }
 
-// Total returns the total size in bytes of the buffers that count.
+// Total returns the total size, in bytes, of the buffers that count against the
+// budget.
 func (b *Budget) Total() int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -59,28 +62,29 @@ func (b *Budget) Total() int64 {
 // A Direction selects the receive buffer or the send buffer of a socket.
 type Direction uint8
 
-// The two directions.
+// The directions of a socket buffer.
 const (
 	Receive Direction = iota
 	Send
 )
 
-// A Buffer tracks one buffer of a socket. All methods do nothing on a nil Buffer.
+// A Buffer tracks one buffer of a socket. All methods do nothing on a nil
+// Buffer.
 type Buffer struct {
 	budget *Budget
 	kernel kernelBuffer
 
-	// These belong to the goroutine that calls Transferred.
+	// Only the goroutine that calls Transferred uses these fields.
 	bytesUntilCheck int
-	autotuneOff     bool // automatic tuning is turned off
+	autotuneOff     bool
 
-	// These are guarded by budget.mu.
+	// These fields are guarded by budget.mu.
 	lastCheck time.Time
 	closed    bool
 }
 
-// kernelBuffer is the kernel's side of a buffer. Errors, such as those of a closed
-// socket, are reported as zero values.
+// kernelBuffer is the kernel's side of a buffer. Errors, such as those of a
+// closed socket, are reported as zero values.
 type kernelBuffer interface {
 	size() int64
 	segmentSize() int64
@@ -91,8 +95,8 @@ type kernelBuffer interface {
 	autotune() bool
 }
 
-// Track starts tracking one buffer of a socket. It returns nil if b is nil or the
-// operating system is not Linux.
+// Track starts tracking one buffer of a socket. It returns nil if b is nil or
+// the operating system is not Linux.
 func (b *Budget) Track(socket syscall.RawConn, d Direction) *Buffer {
 	kernel := newKernelBuffer(socket, d)
 	if b == nil || kernel == nil {
@@ -101,8 +105,8 @@ func (b *Budget) Track(socket syscall.RawConn, d Direction) *Buffer {
 	return &Buffer{budget: b, kernel: kernel, bytesUntilCheck: firstCheckBytes}
 }
 
-// Transferred records that n bytes were read or written. Calls for one Buffer must
-// not overlap.
+// Transferred records that n bytes were read or written. Calls for one Buffer
+// must not overlap.
 func (f *Buffer) Transferred(n int) {
 	if f == nil {
 		return
@@ -112,7 +116,8 @@ func (f *Buffer) Transferred(n int) {
 	}
 }
 
-// check resizes the buffer if the budget requires it or allows it again.
+// resizeIfNeeded shrinks the buffer if the budget requires it, and lets it grow
+// again when the budget allows.
 func (f *Buffer) resizeIfNeeded() {
 	size := f.kernel.size()
 	allowed, scarce := f.budget.charge(f, size, max(minBufferSize, minSegments*f.kernel.segmentSize()))
@@ -122,15 +127,16 @@ func (f *Buffer) resizeIfNeeded() {
 		f.autotuneOff = true
 	case !scarce && f.autotuneOff:
 		if f.autotuneOff = !f.kernel.autotune(); f.autotuneOff {
-			f.kernel.setSize(min(2*size, allowed)) // Linux before 5.14 cannot undo setSize.
+			f.kernel.setSize(min(2*size, allowed)) // Linux before 5.14 cannot undo setSize
 		}
 	}
 	// A small buffer is checked often, so that it recovers when memory is free.
 	f.bytesUntilCheck = int(min(max(min(size, allowed)/4, firstCheckBytes), maxCheckBytes))
 }
 
-// charge counts f, whose buffer has the given size. It returns the size that the
-// buffer may have, which is at least floor, and whether that must be enforced.
+// charge counts f, whose buffer has the given size, against the budget. It
+// returns the size that the buffer may have, and whether that size must be
+// enforced. An enforced size is at least floor.
 func (b *Budget) charge(f *Buffer, size, floor int64) (allowed int64, scarce bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -139,7 +145,8 @@ func (b *Budget) charge(f *Buffer, size, floor int64) (allowed int64, scarce boo
 	}
 	now, limit := time.Now(), b.limit()
 	f.lastCheck = now
-	// A buffer can double before its next check, so there must be room for that.
+	// A buffer can double before its next check, so there must be room for
+	// that.
 	if b.total-b.busyBuffers[f]+2*size > limit {
 		b.sweepLocked(now)
 	}
@@ -155,7 +162,8 @@ func (b *Budget) charge(f *Buffer, size, floor int64) (allowed int64, scarce boo
 }
 
 // sweepLocked stops counting buffers that are idle and empty, such as those of
-// pooled connections. They count again when data moves.
+// pooled connections. They count again when data moves. The caller must hold
+// b.mu.
 func (b *Budget) sweepLocked(now time.Time) {
 	if now.Sub(b.lastSweep) < sweepInterval {
 		return
@@ -169,8 +177,8 @@ func (b *Budget) sweepLocked(now time.Time) {
 	}
 }
 
-// Close stops counting the buffer. It may be called at any time, and more than
-// once.
+// Close removes the buffer from the budget. It may be called at any time, and
+// more than once.
 func (f *Buffer) Close() {
 	if f == nil {
 		return

@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// fakeBuffer doubles on each transfer up to 4 MiB, as automatic tuning does.
+// A fakeBuffer simulates a kernel buffer that doubles on each transfer up to 4
+// MiB, as automatic tuning does.
 type fakeBuffer struct {
 	bytes        int64
 	fixed, empty bool
@@ -71,7 +72,9 @@ func TestManySocketsStayWithinBudgetAndRecover(t *testing.T) {
 	}
 }
 
-// Pooled connections keep their large buffers, but these hold no memory.
+// TestIdleSocketsDoNotSlowNewOnes verifies that the large buffers of pooled
+// connections stop counting against the budget, because empty buffers use no
+// memory.
 func TestIdleSocketsDoNotSlowNewOnes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBudget()

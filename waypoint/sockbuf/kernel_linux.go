@@ -10,7 +10,7 @@ type linuxBuffer struct {
 	socket     syscall.RawConn
 	sizeOption int
 	queueIoctl uint
-	lockBit    int // of SO_BUF_LOCK
+	lockBit    int // this buffer's bit in SO_BUF_LOCK
 }
 
 func newKernelBuffer(socket syscall.RawConn, d Direction) kernelBuffer {

@@ -7,8 +7,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/sniff"
 )
 
-// WatchHello makes the session look at the client's TLS hello on its way to the server. The hello may take as long as within from its first byte;
-// a longer one counts as unreadable. Call it before Serve, which then needs an Opening.
+// WatchHello makes the session inspect the client's TLS ClientHello as it
+// passes through. A ClientHello that is incomplete timeout after its first byte
+// counts as unreadable; 0 means no limit. WatchHello must be called before
+// Serve, which then requires a non-nil [sniff.Inspector].
 func (s *Session) WatchHello(timeout time.Duration) {
 	if timeout <= 0 {
 		timeout = unlimitedHelloTimeout
@@ -16,18 +18,22 @@ func (s *Session) WatchHello(timeout time.Duration) {
 	s.helloTimeout = timeout
 }
 
-// noLimit stands for listener_filters_timeout 0.
+// unlimitedHelloTimeout is used if listener_filters_timeout is 0.
 const unlimitedHelloTimeout = 24 * time.Hour
 
-// passHello waits for the hello before its server hears of it; the server may speak meanwhile. Most often only logs want to know the name. If a policy
-// does, because it is newer than the session or because the client was silent while the connection was inspected, it is asked now.
+// inspectHello waits for the ClientHello before it is forwarded. The server may
+// send data in the meantime.
+//
+// Usually only logs need the server name. A policy may also need it, if the
+// policy is newer than the session or the client was silent during inspection.
+// The network filters then run again, and may end the session.
 func (s *Session) inspectHello(o *sniff.Inspector) {
 	if s.helloTimeout == 0 {
 		return
 	}
 	o.SetTimeout(0)
 	if o.WaitForData() != nil {
-		return // the next read says the same
+		return // the next read returns the same error
 	}
 	o.SetTimeout(s.helloTimeout)
 	h, err := o.Hello()
@@ -40,7 +46,8 @@ func (s *Session) inspectHello(o *sniff.Inspector) {
 	s.checkMu.Unlock()
 	chain, _ := s.chains.Current()
 	if checkChain(chain) != nil || !chain.ReadsServerName {
-		chain = s.admittedChain // It still applies while the session drains.
+		// It still applies while the session drains.
+		chain = s.admittedChain
 	}
 	if !chain.ReadsServerName {
 		return
@@ -54,7 +61,9 @@ func (s *Session) inspectHello(o *sniff.Inspector) {
 	}
 }
 
-// nameDenied finds the name that a client asked for whom policy denied without knowing it: logs are to have it. A TLS client says its hello at once.
+// recordDeniedServerName reads the server name for the access log of a session
+// that was denied before the name was known. It waits at most one second,
+// because a TLS client sends its ClientHello immediately.
 func (s *Session) recordDeniedServerName(o *sniff.Inspector, chain *compiled.Chain) {
 	if s.helloTimeout == 0 || chain.TCP == nil || len(chain.TCP.AccessLogs) == 0 {
 		return

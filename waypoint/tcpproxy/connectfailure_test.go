@@ -16,14 +16,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
 )
 
-// closed is a network in which nobody listens.
+// refusingDialer fails every dial with "connection refused".
 type refusingDialer struct{}
 
 func (refusingDialer) DialContext(context.Context, string, string) (net.Conn, error) {
 	return nil, errors.New("connection refused")
 }
 
-// A session that could not connect takes no place of max_connections from the next.
+// TestFailedConnectReleasesConnSlot verifies that a session that could not
+// connect does not count against max_connections.
 func TestFailedConnectReleasesConnSlot(t *testing.T) {
 	m := cluster.NewManager(cluster.Options{Dialer: refusingDialer{}, Logger: slog.New(slog.DiscardHandler)})
 	t.Cleanup(m.Close)

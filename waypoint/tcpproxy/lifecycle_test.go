@@ -30,7 +30,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
-// What one side does, the other one sees.
+// TestCloseAndResetPropagate verifies that each side of a session sees the
+// other side's data, half-close and reset, and that a push ends the session
+// when it must.
 func TestCloseAndResetPropagate(t *testing.T) {
 	long := strings.Repeat("0123456789", 30000)
 	for name, do := range map[string]func(m *testMesh){
@@ -109,7 +111,7 @@ func TestCloseAndResetPropagate(t *testing.T) {
 	}
 }
 
-// secure has the first pod spoken to by TLS from now on.
+// requireUpstreamTLS pushes a configuration that requires TLS to the first pod.
 func (m *testMesh) requireUpstreamTLS() {
 	e := newPodEndpoint(1, 0)
 	e.Hops = append(e.Hops, compiled.Hop{TLS: &compiled.ClientTLS{Key: "tls"}})
@@ -117,7 +119,8 @@ func (m *testMesh) requireUpstreamTLS() {
 	m.pushCluster()
 }
 
-// Bytes of either side put the idle timeout off, and nothing puts off the longest duration.
+// TestIdleTimeoutAndMaxDuration verifies that data from either side extends the
+// idle timeout, and that nothing extends the maximum duration.
 func TestIdleTimeoutAndMaxDuration(t *testing.T) {
 	long := strings.Repeat("x", 60000)
 	for _, c := range []struct {
@@ -148,7 +151,8 @@ func TestIdleTimeoutAndMaxDuration(t *testing.T) {
 	}
 }
 
-// ejects has the cluster take an endpoint out after so many failures in a row.
+// enableOutlierDetection makes the cluster eject an endpoint after the given
+// number of consecutive failures.
 func (m *testMesh) enableOutlierDetection(after uint32) {
 	m.cluster.Outlier = &compiled.OutlierDetection{
 		Consecutive5xx: after, EnforceConsecutive5xx: 100, Interval: time.Hour, BaseEjectionTime: time.Hour,
@@ -156,7 +160,8 @@ func (m *testMesh) enableOutlierDetection(after uint32) {
 	}
 }
 
-// How a session finds its server, or does not.
+// TestUpstreamConnectOutcomes verifies endpoint selection, connect retries and
+// the logged result of each kind of connect failure.
 func TestUpstreamConnectOutcomes(t *testing.T) {
 	const one, two, three = "10.0.0.1:80", "10.0.0.2:80", "10.0.0.3:80"
 	ejected := func(m *testMesh, want uint64) {
@@ -213,7 +218,8 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 			m.enableOutlierDetection(1)
 			m.cluster.Endpoints, m.tunnelDelays[one] = []*compiled.Endpoint{newPodEndpoint(1, 0), newPodEndpoint(2, 1)},
 				time.Minute
-			m.cluster.CircuitBreakers.MaxConnections = 2 // the probe of the silent one is a connection, too
+			// The probe of the unresponsive endpoint also uses a connection.
+			m.cluster.CircuitBreakers.MaxConnections = 2
 			m.startSession()
 			time.Sleep(2 * time.Second)
 			m.client.send("hello")
@@ -296,7 +302,7 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 	}
 }
 
-// reporter notes what it is told.
+// A recordingReporter is a [filter.SessionReporter] that records its reports.
 type recordingReporter struct {
 	networkFilterFunc
 	period  time.Duration
@@ -318,7 +324,8 @@ func newTestMetadata(value string) *corev3.Metadata {
 	}
 }
 
-// All that a record has of a session, and who is told of it.
+// TestSessionRecordAndReports verifies every field of a session's record, and
+// that the reporting filters, route metrics and tap receive it.
 func TestSessionRecordAndReports(t *testing.T) {
 	withTestMesh(t, func(m *testMesh) {
 		client, verdict := &telemetry.Peer{Name: "client"},
@@ -398,7 +405,8 @@ func TestFailuresAreLogged(t *testing.T) {
 	})
 }
 
-// deaf is a connection that takes nothing.
+// An unwritableConn is a connection on which all writes fail. It counts its
+// resets.
 type unwritableConn struct {
 	message.Conn
 	resets int
@@ -408,7 +416,7 @@ func (*unwritableConn) Write([]byte) (int, error) { return 0, io.ErrClosedPipe }
 func (*unwritableConn) CloseWrite() error         { return io.ErrClosedPipe }
 func (d *unwritableConn) Reset(message.ResetCode) { d.resets++ }
 
-// says is a connection that has a text, and then ends.
+// A stringConn is a connection that returns a fixed string and then EOF.
 type stringConn struct {
 	message.Conn
 	reader *strings.Reader
@@ -416,7 +424,8 @@ type stringConn struct {
 
 func (s stringConn) Read(p []byte) (int, error) { return s.reader.Read(p) }
 
-// A side that takes no more ends the session for both, once, whatever was to be sent.
+// TestWriteErrorResetsBothSides verifies that a failed write or half-close
+// resets both sides of the session exactly once.
 func TestWriteErrorResetsBothSides(t *testing.T) {
 	for _, c := range []struct {
 		prefix, text string
@@ -436,7 +445,7 @@ func TestWriteErrorResetsBothSides(t *testing.T) {
 	}
 }
 
-// closing is a connection that notes when it is closed.
+// A closeRecorder is a connection that records whether it has been closed.
 type closeRecorder struct {
 	message.Conn
 	closed bool
@@ -444,7 +453,8 @@ type closeRecorder struct {
 
 func (c *closeRecorder) Close() error { c.closed = true; return c.Conn.Close() }
 
-// When both sides have ended in order, their sockets are given back.
+// TestBothConnectionsAreClosed verifies that both sockets are closed after both
+// sides have finished normally.
 func TestBothConnectionsAreClosed(t *testing.T) {
 	local, client := newPipePair()
 	remote, server := newPipePair()
@@ -456,7 +466,8 @@ func TestBothConnectionsAreClosed(t *testing.T) {
 	}
 }
 
-// Each weight has its share, be it the smallest.
+// TestSmallestWeightsAreSelected verifies that clusters with weight 1 each get
+// their proportion, and that a cluster with weight 0 gets none.
 func TestSmallestWeightsAreSelected(t *testing.T) {
 	tcp := &compiled.TCPProxy{
 		TotalWeight: 3, Clusters: []compiled.WeightedCluster{

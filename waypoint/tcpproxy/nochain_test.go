@@ -10,7 +10,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// resets is a tunnel that only learns whether it was reset.
+// A resetRecorder is a connection that only records the codes with which it is
+// reset.
 type resetRecorder struct {
 	message.Conn
 	codes []message.ResetCode
@@ -18,7 +19,8 @@ type resetRecorder struct {
 
 func (r *resetRecorder) Reset(c message.ResetCode) { r.codes = append(r.codes, c) }
 
-// The chain may go between the moment at which a tunnel was dispatched to it and the session's own look at it.
+// TestChainRemovedBeforeServe verifies that a session is reset if its chain is
+// removed between the dispatch of the tunnel and the start of the session.
 func TestChainRemovedBeforeServe(t *testing.T) {
 	env := &Env{LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil }}
 	down := &resetRecorder{}

@@ -11,7 +11,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 )
 
-// These are the ways in which a session ends, beside what filters deny and the end of both sides: what logs have of it, and the cause if that is a failure.
+// These are the reasons for which the proxy ends a session, other than a denial
+// by a filter. Each holds the details and flag for access logs, and the cause
+// if it is a failure.
 var (
 	noChain = filter.Denial{
 		Details: "filter_chain_not_found", Flag: telemetry.FlagNoRouteFound, Cause: failures.NoService,
@@ -22,7 +24,8 @@ var (
 	protocolChanged = filter.Denial{
 		Details: "filter_chain_changed_protocol", Flag: telemetry.FlagNoRouteFound, Cause: failures.NoService,
 	}
-	// A policy about the name can't be asked, and the server may understand the hello.
+	// A policy on the server name cannot be evaluated, although the server may
+	// be able to parse the ClientHello.
 	unreadableHello = filter.Denial{
 		Details: "tls_hello_unreadable", Cause: failures.BadRequest,
 		Reason: "a policy matches on the SNI, but the TLS ClientHello cannot be parsed",
@@ -48,7 +51,8 @@ var (
 	upstreamTLSChanged = filter.Denial{Details: "upstream_tls_changed"}
 )
 
-// diagnose finds out why the session failed, for its record and the log of failures. tcp is nil where the chain is for something else.
+// diagnose determines why the session failed, and adds the result to its record
+// and to the failure log. tcp is nil if the chain is not a TCP chain.
 func (s *Session) diagnose(tcp *compiled.TCPProxy, d *filter.Denial) {
 	r := &s.rec
 	c := diagnosis.Case{

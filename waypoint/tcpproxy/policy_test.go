@@ -17,12 +17,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// verdict is a policy that makes the same decision for every connection.
+// newFixedPolicy returns a policy that makes the same decision for every
+// connection.
 func newFixedPolicy(name string, allowed bool) *fixedPolicy {
 	return &fixedPolicy{telemetry.Verdict{Policy: name, Allowed: allowed}}
 }
 
-// The record of a session that is denied names the policy that has done so, and the service that it was for.
+// TestDenialRecordNamesPolicyAndCluster verifies that the record of a denied
+// session names the denying policy and the intended cluster.
 func TestDenialRecordNamesPolicyAndCluster(t *testing.T) {
 	for _, later := range []bool{false, true} {
 		withTestMesh(t, func(m *testMesh) {
@@ -40,7 +42,8 @@ func TestDenialRecordNamesPolicyAndCluster(t *testing.T) {
 	}
 }
 
-// A filter sees a session once, however many pushes follow.
+// TestFiltersRunOnce verifies that a filter sees a session only once,
+// regardless of later pushes.
 func TestFiltersRunOnce(t *testing.T) {
 	withTestMesh(t, func(m *testMesh) {
 		calls := 0
@@ -64,7 +67,8 @@ func TestFiltersRunOnce(t *testing.T) {
 	})
 }
 
-// A denial may hold its client for a while, so that it does not come back at once.
+// TestDenialDelaysReset verifies that a denial with a delay keeps the client
+// waiting, so that it does not reconnect immediately.
 func TestDenialDelaysReset(t *testing.T) {
 	withTestMesh(t, func(m *testMesh) {
 		m.setFilters(networkFilterFunc(func(*filter.Conn) *filter.Denial {
@@ -77,7 +81,8 @@ func TestDenialDelaysReset(t *testing.T) {
 	})
 }
 
-// What a push forbids while a service is asked about the session does not begin.
+// TestPushDuringDeferredCheck verifies that a session does not start if a push
+// denies it while an external service is being called.
 func TestPushDuringDeferredCheck(t *testing.T) {
 	withTestMesh(t, func(m *testMesh) {
 		m.setFilters(networkFilterFunc(func(c *filter.Conn) *filter.Denial {
@@ -95,7 +100,7 @@ func TestPushDuringDeferredCheck(t *testing.T) {
 	})
 }
 
-// helloFor is what a TLS client says first.
+// clientHelloFor returns a TLS ClientHello with the given server name.
 func clientHelloFor(name string) string {
 	local, remote := net.Pipe()
 	defer func() { _ = remote.Close() }()
@@ -105,15 +110,17 @@ func clientHelloFor(name string) string {
 	return string(b[:n])
 }
 
-// The hello is looked at on its way. A policy about its name that has come meanwhile is asked before the server hears of it.
+// TestLateHelloIsCheckedBeforeForwarding verifies that the ClientHello is
+// inspected as it passes through. A policy on the server name that was added in
+// the meantime must be evaluated before the server receives the ClientHello.
 func TestLateHelloIsCheckedBeforeForwarding(t *testing.T) {
 	good, bad := clientHelloFor("good.example"), clientHelloFor("bad.example")
 	for name, c := range map[string]struct {
 		within     time.Duration
 		reads      bool
 		input      string
-		pause      time.Duration // after its first bytes
-		log, named string        // "": the server gets it
+		pause      time.Duration // after the first bytes of the input
+		log, named string        // log is empty if the input is forwarded
 	}{
 		"logs want the name": {input: bad, named: "bad.example"},
 		"policy allows it":   {reads: true, input: good, named: "good.example"},
@@ -160,7 +167,8 @@ func TestLateHelloIsCheckedBeforeForwarding(t *testing.T) {
 	}
 }
 
-// A client that is denied has a second to say whom it wanted, if a log wants to know.
+// TestDeniedSessionLogsServerName verifies that a denied client has one second
+// to send its ClientHello, but only if there is an access log.
 func TestDeniedSessionLogsServerName(t *testing.T) {
 	hello := clientHelloFor("db.example")
 	denied := func(logs bool, do func(m *testMesh)) {
@@ -188,7 +196,8 @@ func TestDeniedSessionLogsServerName(t *testing.T) {
 	denied(false, func(m *testMesh) { m.checkState(resetMarker, noConnMarker, "") })
 }
 
-// A session for which there is no memory is refused, unless policy has done that already.
+// TestSessionRejectedWithoutMemory verifies that a session is rejected if
+// memory is exhausted, and that a denial by policy takes precedence.
 func TestSessionRejectedWithoutMemory(t *testing.T) {
 	for allowed, log := range map[bool]string{true: "after 0s OM overload, overload", false: "after 0s - denied"} {
 		withTestMesh(t, func(m *testMesh) {
@@ -200,13 +209,16 @@ func TestSessionRejectedWithoutMemory(t *testing.T) {
 	}
 }
 
-// noRoom is a kind of work for which there is no memory, as long as no time passes.
+// exhaustedMemoryGate returns a memory gate that rejects all work, as long as
+// the simulated clock does not advance.
 func exhaustedMemoryGate(inFlight *atomic.Int64) *memory.WorkKind {
-	limit := debug.SetMemoryLimit(-1) // a monitor sets that of the process
+	limit := debug.SetMemoryLimit(-1) // NewMonitor changes the process limit
 	defer debug.SetMemoryLimit(limit)
 	m := memory.NewMonitor(memory.Options{Limit: 64 << 10})
 	var other atomic.Int64
 	first := m.AddWorkKind(1, &other)
-	first.Admit(other.Add(1), netip.AddrPort{}) // has garbage looked for, so that the next one does not
+	// This call triggers the garbage collection, so that the next call does
+	// not.
+	first.Admit(other.Add(1), netip.AddrPort{})
 	return m.AddWorkKind(1, inFlight)
 }

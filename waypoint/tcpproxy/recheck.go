@@ -6,25 +6,26 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 )
 
-// Chains finds the filter chain of a session.
+// A ChainResolver finds the filter chain of a session.
 type ChainResolver interface {
-	// Current returns the session's chain in the active configuration, or nil if
-	// there is none, and the recheck result for the session's tunnel. It does not
-	// block.
+	// Current returns the session's chain in the active configuration, or nil
+	// if there is none, and the recheck result for the session's tunnel. It
+	// does not block.
 	Current() (*compiled.Chain, recheck.Result)
 }
 
 // Recheck applies the active configuration to the session. A session that a
-// policy now denies is reset immediately. If a guard changed or the chain is
-// gone, the session is reset after the drain time. Recheck runs no filter, and
-// is safe for concurrent use.
+// policy now denies is reset immediately. If a guard changed or the chain was
+// removed, the session is reset after the drain time. Recheck runs no filter,
+// and is safe for concurrent use.
 func (s *Session) Recheck() {
 	s.checkMu.Lock()
 	defer s.checkMu.Unlock()
 	s.mu.Lock()
 	over, way := s.closed, s.dialGeneration
 	s.mu.Unlock()
-	if over || s.admittedChain == nil { // Serve rechecks the session after admitting it.
+	// Serve rechecks the session after admitting it.
+	if over || s.admittedChain == nil {
 		return
 	}
 	chain, tunnel := s.chains.Current()
@@ -41,8 +42,8 @@ func (s *Session) Recheck() {
 	}
 }
 
-// compareLocked compares chain with the one that admitted the session. reason is
-// logged if the session is still open after the drain time.
+// compareLocked compares chain with the one that admitted the session. reason
+// is logged if the session is still open after the drain time.
 func (s *Session) compareLocked(chain *compiled.Chain) (_ recheck.Result, reason *filter.Denial) {
 	if d := checkChain(chain); d != nil {
 		return recheck.Result{Action: recheck.Drain}, d
@@ -56,7 +57,7 @@ func (s *Session) compareLocked(chain *compiled.Chain) (_ recheck.Result, reason
 	return s.result, &drainTimeExpired
 }
 
-// stopDrain releases the drain timer of a session that is over.
+// stopDrain stops the drain timer of a session that has ended.
 func (s *Session) stopDrain() {
 	s.checkMu.Lock()
 	defer s.checkMu.Unlock()

@@ -12,7 +12,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 )
 
-// chainFunc is a [Chains] for a tunnel that no push affects.
+// chainFunc is a [ChainResolver] for a tunnel that no push affects.
 type chainFunc func() *compiled.Chain
 
 func (f chainFunc) Current() (*compiled.Chain, recheck.Result) { return f(), recheck.Result{} }
@@ -36,8 +36,8 @@ func (p *fixedPolicy) Reevaluate(*filter.Exchange, bool) (*filter.Denial, bool) 
 	return &filter.Denial{Details: "denied", CodeDetails: p.Policy, Authz: telemetry.Authz{Verdict: &p.Verdict}}, true
 }
 
-// planOf treats every filter that is not a policy as a guard. A filter's address
-// identifies its configuration.
+// planOf returns the recheck plan for filters. It treats every filter that is
+// not a policy as a guard. A filter's address identifies its configuration.
 func planOf(filters ...filter.Network) *recheck.Plan {
 	plan := new(recheck.Plan)
 	for _, f := range filters {

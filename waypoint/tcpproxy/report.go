@@ -9,8 +9,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// reporters are the filters of a chain that are told of the session. As with Envoy, they hear of one that was denied or reached
-// nobody too: a client that is refused again and again shows in istio_tcp_connections_opened_total.
+// sessionReporters are the filters of a chain that receive reports about a
+// session. As in Envoy, they also receive a report for a session that was
+// denied or failed to connect. A client that is denied repeatedly therefore
+// appears in istio_tcp_connections_opened_total.
 type sessionReporters []filter.SessionReporter
 
 func findReporters(chain *compiled.Chain) (list sessionReporters) {
@@ -22,7 +24,8 @@ func findReporters(chain *compiled.Chain) (list sessionReporters) {
 	return list
 }
 
-// interval is the shortest that one of them wants; 0: there are none.
+// shortestInterval returns the shortest reporting interval that any of the
+// filters needs, or 0 if none needs periodic reports.
 func (list sessionReporters) shortestInterval() time.Duration {
 	var shortest time.Duration
 	for _, f := range list {
@@ -33,19 +36,21 @@ func (list sessionReporters) shortestInterval() time.Duration {
 	return shortest
 }
 
-// report tells them of the session as it stands.
+// report sends the session's current state to each filter in list.
 func (s *Session) report(list sessionReporters, p filter.SessionPhase) {
 	if len(list) == 0 {
 		return
 	}
-	r := s.rec // a copy: the session's goroutine owns the record
+	r := s.rec // copy; the session's goroutine owns s.rec
 	s.fillRecord(&r)
 	for _, f := range list {
 		f.Report(&r, p)
 	}
 }
 
-// watch runs the session's timers: reports, idle timeout, longest life. It returns what ends them.
+// startTimers starts a goroutine that handles periodic reports, the idle
+// timeout and the maximum duration. The returned function stops the goroutine
+// and waits for it.
 func (s *Session) startTimers(tcp *compiled.TCPProxy, list sessionReporters) (stop func()) {
 	done, ended := make(chan struct{}), make(chan struct{})
 	go func() {
@@ -96,7 +101,8 @@ func (s *Session) fillRecord(r *telemetry.Record) {
 	}
 }
 
-// finish tells of the session's end: to the filters that report, and to the access log.
+// finish completes the session's record, and passes it to the reporting
+// filters, the route metrics, the tap and the access logs.
 func (s *Session) finish(chain *compiled.Chain) {
 	r := &s.rec
 	s.fillRecord(r)
@@ -110,7 +116,7 @@ func (s *Session) finish(chain *compiled.Chain) {
 	if reason != nil {
 		r.ConnectionTerminationDetails, r.ResponseCodeDetails = reason.Details, reason.CodeDetails
 		r.Flags.Set(reason.Flag)
-		if reason == &connectFailure { // as many attempts as there may be have failed
+		if reason == &connectFailure { // all allowed connect attempts failed
 			r.Flags.Set(telemetry.FlagUpstreamRetryLimitExceeded)
 		}
 		if reason.Authz.Verdict != nil {

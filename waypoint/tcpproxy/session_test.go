@@ -21,7 +21,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/sniff"
 )
 
-// end is one end of a connection in memory. Unlike those of net.Pipe it can end one direction alone.
+// A pipeConn is one end of an in-memory connection. Unlike a net.Pipe, it
+// supports half-close.
 type pipeConn struct {
 	net.Conn
 	in  *io.PipeReader
@@ -43,7 +44,8 @@ func (e *pipeConn) Close() error {
 	return nil
 }
 
-// world has a server that says what it hears, and ends when its client has. It is the chain's filter, too, and its log.
+// An echoEnv is a dialer for an echo server that closes when its client does.
+// It also serves as the chain's filter and access log.
 type echoEnv struct {
 	dialCount, reportCount int
 	denies                 bool
@@ -52,7 +54,7 @@ type echoEnv struct {
 }
 
 func (w *echoEnv) DialContext(_ context.Context, _, address string) (net.Conn, error) {
-	if address == "10.0.0.3:80" { // whose server breaks off when it has heard something
+	if address == "10.0.0.3:80" { // this server fails after its first read
 		local, remote := newPipePair()
 		go func() {
 			_, _ = remote.Read(make([]byte, 4))
@@ -83,7 +85,8 @@ func (w *echoEnv) Interval() time.Duration                       { return 25 * t
 func (w *echoEnv) Report(*telemetry.Record, filter.SessionPhase) { w.reportCount++ }
 func (w *echoEnv) Log(r *telemetry.Record)                       { w.lastRecord, w.logCount = *r, w.logCount+1 }
 
-// to is a cluster that takes one connection.
+// newTestCluster returns a cluster with the given endpoints that allows one
+// connection.
 func newTestCluster(name string, addresses ...string) *compiled.Cluster {
 	c := &compiled.Cluster{
 		Name: name, CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1, MaxPending: 1, MaxRequests: 1},
@@ -108,7 +111,8 @@ func (w *echoEnv) newEnv() *Env {
 	return &Env{Clusters: m, LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil }}
 }
 
-// How sessions end, and what the log says of them. The client sends a word of four bytes and hears it again.
+// TestSessionEndAndLog verifies each way in which a session can end, and the
+// resulting log record. The client sends four bytes and reads their echo.
 func TestSessionEndAndLog(t *testing.T) {
 	checkEcho := func(t *testing.T, client *pipeConn) {
 		t.Helper()
@@ -125,12 +129,12 @@ func TestSessionEndAndLog(t *testing.T) {
 		name    string
 		chain   compiled.Chain
 		denies  bool
-		client  func(*testing.T, *pipeConn, *echoEnv, *Session) // nil: it waits for the end
+		client  func(*testing.T, *pipeConn, *echoEnv, *Session) // if nil, the client only waits
 		details string
 		flag    telemetry.Flag
 		lasts   time.Duration
 		bytes   uint64
-		reports int // at the beginning, each 25 s, and at the end
+		reports int // at the start, every 25 s and at the end
 	}{
 		{name: "the client ends, and hears the rest", chain: compiled.Chain{
 			TCP: &compiled.TCPProxy{Clusters: toServer, IdleTimeout: time.Hour, MaxDuration: time.Hour},
@@ -242,7 +246,6 @@ func TestSessionEndAndLog(t *testing.T) {
 	}
 }
 
-// A session goes to one of several clusters, by their weights.
 func TestClustersArePickedByWeight(t *testing.T) {
 	for _, tt := range []struct{ a, b, fewest, most int }{{0, 5, 0, 0}, {5, 0, 1000, 1000}, {1, 3, 150, 350}} {
 		tcp := &compiled.TCPProxy{
@@ -266,7 +269,8 @@ func TestClustersArePickedByWeight(t *testing.T) {
 	}
 }
 
-// What was read off a connection to recognise it reaches the server, too.
+// TestInspectedBytesReachServer verifies that the bytes read during protocol
+// detection are forwarded to the server.
 func TestInspectedBytesReachServer(t *testing.T) {
 	env := (&echoEnv{}).newEnv()
 	defer env.Clusters.Close()
@@ -293,7 +297,8 @@ func TestInspectedBytesReachServer(t *testing.T) {
 	}
 }
 
-// asks is a filter that has somebody asked about each connection.
+// A deferringFilter is a network filter that adds a deferred check to each
+// connection.
 type deferringFilter struct {
 	name      string
 	result    *filter.Denial
@@ -312,8 +317,9 @@ func (a *deferringFilter) Connect(c *filter.Conn) *filter.Denial {
 	return nil
 }
 
-// A session begins when every service has allowed it. If a late server name
-// selects another service, the session is closed.
+// TestDeferredChecksGateSession verifies that a session starts only if every
+// service has allowed it. If a late server name selects another service, the
+// session is closed.
 func TestDeferredChecksGateSession(t *testing.T) {
 	for _, result := range []*filter.Denial{nil, {Details: "said no"}} {
 		env := (&echoEnv{}).newEnv()
@@ -322,7 +328,7 @@ func TestDeferredChecksGateSession(t *testing.T) {
 		chain := &compiled.Chain{TCP: &compiled.TCPProxy{}, NetworkFilters: []filter.Network{first, second}}
 		s := env.NewSession(hbone.FromNetConn(local), &filter.Conn{},
 			chainFunc(func() *compiled.Chain { return chain }))
-		s.Serve(nil) // to no cluster, if it begins
+		s.Serve(nil) // if admitted, it fails with no cluster
 		if begun := env.Stats.Failed.Load() == 1; begun != (result == nil) || begun == (env.Stats.Denied.Load() == 1) ||
 			first.callCount != 1 || second.callCount != 1 {
 			t.Errorf("%v: begun %t, asked %d and %d times", result, begun, first.callCount, second.callCount)
@@ -341,7 +347,8 @@ func TestDeferredChecksGateSession(t *testing.T) {
 	}
 }
 
-// A policy about the name in a TLS hello refuses a hello that cannot be read; others do not mind.
+// TestUnreadableHelloDeniedOnlyBySNIPolicy verifies that an unparsable
+// ClientHello is rejected only if a policy matches on the server name.
 func TestUnreadableHelloDeniedOnlyBySNIPolicy(t *testing.T) {
 	for _, reads := range []bool{false, true} {
 		s := (&Env{}).NewSession(nil, &filter.Conn{UnreadableHello: true}, nil)
@@ -351,7 +358,8 @@ func TestUnreadableHelloDeniedOnlyBySNIPolicy(t *testing.T) {
 	}
 }
 
-// A server that breaks off while its client has more to say has failed, and the log of failures says so.
+// TestUpstreamErrorIsLoggedAsFailure verifies that an upstream error while the
+// client is still sending is recorded as an endpoint failure.
 func TestUpstreamErrorIsLoggedAsFailure(t *testing.T) {
 	w := &echoEnv{}
 	env := w.newEnv()

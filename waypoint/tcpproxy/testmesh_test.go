@@ -28,7 +28,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/sniff"
 )
 
-// mesh has a client and pods in tunnels, in memory and in simulated time. A test changes its configuration, and then begins the session.
+// A testMesh simulates a client and pods that are connected by tunnels, in
+// memory and with a simulated clock. A test adjusts its configuration and then
+// calls startSession.
 type testMesh struct {
 	t            *testing.T
 	env          *Env
@@ -36,21 +38,23 @@ type testMesh struct {
 	cluster      *compiled.Cluster
 	chain        atomic.Pointer[compiled.Chain]
 	info         filter.Conn
-	helloTimeout *time.Duration // for how long it is watched for; nil: it is not
+	helloTimeout *time.Duration // nil if the ClientHello is not inspected
 	startTime    time.Time
 	done         chan struct{}
 	session      *Session
 	client       *testPeer
 
-	mu           sync.Mutex
-	tunnelDelays map[string]time.Duration // after how long a pod's tunnel does; less than nothing: it is refused
-	dialedPods   []string                 // pods
+	mu sync.Mutex
+	// tunnelDelays maps a pod to the time that its tunnel takes to open. A
+	// negative value rejects the tunnel.
+	tunnelDelays map[string]time.Duration
+	dialedPods   []string
 	server       *testPeer
 	pipes        []net.Conn
 	records      []telemetry.Record
 }
 
-// party is a client or a server. It notes what it gets.
+// A testPeer is a client or a server that records the data that it receives.
 type testPeer struct {
 	message.Conn
 	mu        sync.Mutex
@@ -90,7 +94,8 @@ func (p *testPeer) send(text string) {
 	synctest.Wait()
 }
 
-// heard is all that the party has got, and how that has ended.
+// transcript returns all data that p has received, followed by a marker for how
+// the connection ended.
 func (p *testPeer) transcript() string {
 	if p == nil {
 		return "<no connection>"
@@ -100,7 +105,7 @@ func (p *testPeer) transcript() string {
 	return string(p.received) + p.endMarker
 }
 
-// pod is an endpoint behind a tunnel.
+// newPodEndpoint returns an endpoint that is reached through a tunnel.
 func newPodEndpoint(n int, priority uint32) *compiled.Endpoint {
 	a := fmt.Sprintf("10.0.0.%d:80", n)
 	return &compiled.Endpoint{Key: a, DisplayName: "pod" + fmt.Sprint(n), Address: netip.MustParseAddrPort(a),
@@ -108,7 +113,8 @@ func newPodEndpoint(n int, priority uint32) *compiled.Endpoint {
 		Hops: []compiled.Hop{{Dial: "node"}, {Connect: &compiled.ConnectRequest{Authority: a, WantsPeerInfo: true}}}}
 }
 
-// inMesh runs a test, after which nothing may be counted any more.
+// withTestMesh runs do with a new mesh, and then checks that no session or
+// connection is still counted as active.
 func withTestMesh(t *testing.T, do func(m *testMesh)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -148,7 +154,9 @@ func withTestMesh(t *testing.T, do func(m *testMesh)) {
 	})
 }
 
-// serve returns a connection to a server of tunnels. delay says after how long it opens one.
+// newTunnelServer starts an HTTP/2 server that accepts CONNECT requests, and
+// returns a connection to it. delay returns how long to wait before accepting a
+// tunnel, or a negative value to reject it.
 func (m *testMesh) newTunnelServer(delay func(authority string) time.Duration, handle func(message.Conn)) net.Conn {
 	local, remote := net.Pipe()
 	m.mu.Lock()
@@ -164,17 +172,17 @@ func (m *testMesh) newTunnelServer(delay func(authority string) time.Duration, h
 			time.Sleep(d)
 			h = message.Head{Status: map[bool]int{false: 200, true: 503}[d < 0]}
 			h.Fields.AppendID(header.Baggage, "told")
-			_, _ = s.WriteHead(&h, d < 0), s.Flush() // a reset that comes at once shows inside
+			_, _ = s.WriteHead(&h, d < 0), s.Flush() // an early reset surfaces in the tunnel
 			if d >= 0 {
 				handle(s.Tunnel())
-				<-m.done // what becomes of the tunnel is the session's doing alone
+				<-m.done // only the session may end the tunnel
 			}
 		}).Serve()
 	}()
 	return local
 }
 
-// DialContext connects to the node of the pods.
+// DialContext connects to the simulated node that hosts the pods.
 func (m *testMesh) DialContext(_ context.Context, _, address string) (net.Conn, error) {
 	if address != "node" {
 		return nil, errors.New("no way to " + address)
@@ -202,14 +210,15 @@ func (m *testMesh) pushCluster() {
 	m.env.Clusters.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": &next}})
 }
 
-// filters puts a chain with these in force.
+// setFilters activates a chain with the given network filters, and returns it.
 func (m *testMesh) setFilters(list ...filter.Network) *compiled.Chain {
 	c := &compiled.Chain{Name: "chain", TCP: m.tcp, NetworkFilters: list, NetworkPlan: planOf(list...)}
 	m.chain.Store(c)
 	return c
 }
 
-// begin connects the client, and returns when nothing happens any more.
+// startSession connects the client, and returns when all goroutines are
+// blocked.
 func (m *testMesh) startSession() {
 	m.pushCluster()
 	c := h2.NewClient(m.newTunnelServer(func(string) time.Duration { return 0 }, func(down message.Conn) {
@@ -226,7 +235,8 @@ func (m *testMesh) startSession() {
 	if err != nil {
 		m.t.Fatal(err)
 	}
-	// A reset may overtake each of these, and is noted next.
+	// Ignore errors, because a reset may overtake these calls. The peer records
+	// it below.
 	_ = s.WriteHead(&message.Head{Method: "CONNECT", Authority: "a:80"}, false)
 	_ = s.Flush()
 	_, _ = s.ReadHead(&message.Head{})
@@ -234,7 +244,8 @@ func (m *testMesh) startSession() {
 	synctest.Wait()
 }
 
-// want says what both sides have got so far, and what the log has: "" while the session lasts.
+// checkState verifies the transcripts of both sides and the log entry, which is
+// empty while the session is open.
 func (m *testMesh) checkState(client, server, log string) {
 	m.t.Helper()
 	synctest.Wait()
@@ -254,7 +265,7 @@ func (m *testMesh) checkState(client, server, log string) {
 	}
 }
 
-// gate is a function as a filter.
+// networkFilterFunc adapts a function to [filter.Network].
 type networkFilterFunc func(*filter.Conn) *filter.Denial
 
 func (networkFilterFunc) Name() string                            { return "gate" }

@@ -22,7 +22,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/sniff"
 )
 
-// newAcceptor makes what serves the HBONE connections of a port. Each question is answered by the configuration in force at that time.
+// newAcceptor returns the acceptor for the port's HBONE connections. Its
+// callbacks use the configuration that is active when they are called.
 func (p *port) newAcceptor() *hbone.Acceptor {
 	return &hbone.Acceptor{
 		TLSConfig: p.tlsConfig, H2Options: p.h2Options, OnOpen: p.onConnOpened, Handler: p.serveConnect,
@@ -32,7 +33,8 @@ func (p *port) newAcceptor() *hbone.Acceptor {
 	}
 }
 
-// now is the listener that the Program in force has for the port, or the last that it had.
+// currentListener returns the port's listener in the active configuration. If
+// the listener has been removed, it returns the last one that the port had.
 func (p *port) currentListener() *compiled.Listener {
 	for _, l := range p.server.ActiveConfig.Load().Listeners {
 		if slices.Contains(l.Addresses, p.addr) {
@@ -69,27 +71,31 @@ func (p *port) h2Options() h2.Options {
 		return p.server.H2
 	}
 	o := chain.HTTP.HTTP2Options(p.server.H2, p.server.ConnLifetime)
-	// Never fewer than 100: ztunnel does not look at the limit, and streams beyond it would hang in its pool.
+	// Allow at least 100 streams. ztunnel ignores the limit, and streams beyond
+	// it would hang in its pool.
 	o.MaxConcurrentStreams = max(o.MaxConcurrentStreams, 100)
 	return o
 }
 
-// A client is the peer of an HBONE connection. It is the connection's Data.
+// An hboneClient describes the peer of an HBONE connection. It is stored in
+// [hbone.Conn.Data].
 type hboneClient struct {
 	filter.Conn
 	connectedAt time.Time
-	// checked identifies the TLS settings that the client was last verified
-	// against after a push. It is guarded by Server.rechecking.
+	// verifiedSettings identifies the TLS settings that the client was last
+	// verified against after a push. It is guarded by Server.recheckMu.
 	verifiedSettings identity.VerifySettings
 }
 
-// opened notes what a finished handshake proved, for all CONNECT requests of the connection.
+// onConnOpened stores the addresses and TLS identities of c in c.Data, for use
+// by all CONNECT requests on the connection.
 func (p *port) onConnOpened(c *hbone.Conn) {
 	remote := hbone.AddrPort(c.Remote)
 	info := &hboneClient{connectedAt: time.Now(), Conn: filter.Conn{
 		ID: p.server.newConnID(), Local: hbone.AddrPort(c.Local), Remote: remote,
 		RemoteString: remote.String(), TLS: true,
-		RequestedServerName: sniff.LowerServerName(c.TLS.ServerName), // a policy on it, and the log, see it as Envoy has it
+		// Policies and logs must see the name in lower case, as in Envoy.
+		RequestedServerName: sniff.LowerServerName(c.TLS.ServerName),
 		Handshake:           &telemetry.TLS{State: &c.TLS},
 	}}
 	if l := p.currentListener(); l != nil && l.TLS != nil {
@@ -104,15 +110,17 @@ func (p *port) onConnOpened(c *hbone.Conn) {
 	c.Data = info
 }
 
-// connect serves one stream of an HBONE connection: a CONNECT, most likely.
+// serveConnect serves one stream of an HBONE connection, which is normally a
+// CONNECT request.
 func (p *port) serveConnect(st *h2.Stream, c *hbone.Conn) {
 	chain := p.ForNewRequest()
 	if chain == nil {
-		st.Reset(message.InternalError) // there is nothing to serve it with
+		st.Reset(message.InternalError) // no filter chain can serve the stream
 		return
 	}
 	info := &c.Data.(*hboneClient).Conn
-	if len(chain.NetworkFilters) > 0 { // they may write filter state, of which each CONNECT has its own
+	// Network filters may write filter state, so each CONNECT needs a copy.
+	if len(chain.NetworkFilters) > 0 {
 		info = info.Clone()
 		if d := runNetworkFilters(st, chain, info); d != nil {
 			d.WaitDelay(st)
@@ -123,7 +131,8 @@ func (p *port) serveConnect(st *h2.Stream, c *hbone.Conn) {
 	p.server.Exchange.ServeStream(st, info, chain, p)
 }
 
-// Now implements [exchange.Chains]: it returns the chain of the CONNECT requests that come to the port, nil if there is none.
+// ForNewRequest implements [exchange.ChainResolver]. It returns the filter
+// chain for CONNECT requests on the port, or nil if there is none.
 func (p *port) ForNewRequest() *compiled.Chain {
 	l := p.currentListener()
 	if l == nil || l.ConfigErr != nil {
@@ -135,14 +144,18 @@ func (p *port) ForNewRequest() *compiled.Chain {
 	return nil
 }
 
-// Current implements [exchange.Chains].
+// Current implements [exchange.ChainResolver].
 func (p *port) Current() (*compiled.Chain, recheck.Result) {
 	return p.ForNewRequest(), recheck.Result{}
 }
 
-// overloaded tells whether a new tunnel is refused while the budget for what waits to be read is used up: the nearest thing that a
-// waypoint has to Envoy's overload manager. Others have to make room for a client that has few. Who is refused is told that it may ask again
-// (REFUSED_STREAM), counted and logged.
+// shouldShed reports whether to reject a new tunnel on c while the budget for
+// unread data is exhausted. It is the waypoint's closest equivalent to Envoy's
+// overload manager.
+//
+// If the client has few tunnels, a tunnel of another client is evicted instead.
+// A rejected tunnel is counted, logged and reset with REFUSED_STREAM, so that
+// the client may retry.
 func (p *port) shouldShed(c *hbone.Conn) (reject bool) {
 	info := &c.Data.(*hboneClient).Conn
 	if p.server.FairShare.EvictFor(info.Remote) {
@@ -166,7 +179,7 @@ func (p *port) shouldShed(c *hbone.Conn) (reject bool) {
 	return true
 }
 
-// connections are all HBONE connections, for [memory.FairShare].
+// listConnections returns all HBONE connections, for [memory.FairShare].
 func (s *Server) listConnections() (all []memory.Connection) {
 	for _, a := range s.Acceptors() {
 		for _, c := range a.Conns() {

@@ -6,13 +6,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 )
 
-// awaitOrPark waits until the client says something, and does without a goroutine if that lasts. true: another goroutine goes on when it does.
+// awaitOrPark waits for the client's first bytes, and parks the tunnel if it
+// stays idle. It returns true if the tunnel was parked. A new goroutine then
+// resumes it when data arrives.
 func (c *tunneledConn) awaitOrPark() bool {
 	waits, ok := c.httpConn.Conn.(interface{ AwaitOrPark(h2.Parkable) bool })
 	return ok && waits.AwaitOrPark(c)
 }
 
-// Park implements [h2.Sleeper].
+// Park implements [h2.Parkable].
 func (c *tunneledConn) Park() (resume func()) {
 	return func() { c.server.serveCodec(c, hcmv3.HttpConnectionManager_AUTO, nil) }
 }

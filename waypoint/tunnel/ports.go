@@ -16,14 +16,17 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 )
 
-// port is one bound address. Which listener serves it is looked up for each connection, so that a push changes what new
-// connections get without a gap in listening.
+// A port is one bound address. Its listener configuration is looked up for each
+// connection, so that a push applies to new connections without a gap in
+// listening.
 type port struct {
 	server   *Server
 	addr     netip.AddrPort
 	listener net.Listener
 	acceptor *hbone.Acceptor
-	// last is the listener that the address had in the configuration before: when it has none any more, connections end by that one.
+	// lastListener is the most recent listener for the address. After the
+	// listener has been removed, the remaining connections drain with this
+	// configuration.
 	lastListener atomic.Pointer[compiled.Listener]
 
 	mu            sync.Mutex
@@ -31,9 +34,12 @@ type port struct {
 	planChangedAt time.Time     // when the stages of plan last changed
 }
 
-// Bind makes the sockets those that the Program names; it returns what could not be bound. A listener whose certificate has not come yet
-// is left for the next time, which its coming brings about: a client that nobody listens to tries another endpoint, one whose handshake
-// fails has lost a request.
+// Bind opens and closes sockets to match the listeners of prog. It returns an
+// error if an address could not be bound.
+//
+// A listener whose certificate has not arrived is skipped until the next call,
+// which the certificate's arrival triggers. A client whose connection is
+// refused tries another endpoint, whereas a failed handshake loses a request.
 func (s *Server) Bind(prog *compiled.Config) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -43,15 +49,16 @@ func (s *Server) Bind(prog *compiled.Config) error {
 	wanted := map[netip.AddrPort]*compiled.Listener{}
 	for _, l := range prog.Listeners {
 		for _, a := range l.Addresses {
-			if wanted[a] == nil { // of two, connections get the first
+			if wanted[a] == nil { // the first listener for an address wins
 				wanted[a] = l
 			}
 		}
 	}
-	// An address that is gone may be in the way of a new one, as 0.0.0.0 is of every other: it is closed first.
+	// Close removed addresses first, because they may conflict with new ones.
+	// For example, 0.0.0.0 conflicts with every other address.
 	for a, p := range s.portsByAddr {
 		if wanted[a] == nil {
-			_ = p.listener.Close() // stops Accept; connections go on
+			_ = p.listener.Close() // open connections are not affected
 			p.acceptor.Drain(hbone.DrainOptions{Grace: s.DrainTime, NewConnGrace: s.NewConnGrace})
 			delete(s.portsByAddr, a)
 		}
@@ -71,7 +78,9 @@ func (s *Server) Bind(prog *compiled.Config) error {
 	return failed
 }
 
-// canServe tells whether a listener can finish handshakes. One that is refused never can, and says so to those who connect.
+// canServe reports whether l should be bound now. It returns false only while
+// the listener is waiting for its certificates. A listener with unsupported
+// configuration is bound, so that connecting clients get an error.
 func (s *Server) canServe(l *compiled.Listener) bool {
 	if l.ConfigErr != nil || l.TLS == nil {
 		return true
@@ -80,7 +89,8 @@ func (s *Server) canServe(l *compiled.Listener) bool {
 	return err != nil || ctx.Ready() == nil
 }
 
-// open is called with the lock held.
+// listenLocked binds the address a and starts accepting connections on it. The
+// caller must hold s.mu.
 func (s *Server) listenLocked(a netip.AddrPort) error {
 	l, err := s.Listen(a)
 	if err != nil {
@@ -98,14 +108,14 @@ func (s *Server) listenLocked(a netip.AddrPort) error {
 	return nil
 }
 
-// ports returns the ports that are bound.
+// boundPorts returns the ports that are currently bound.
 func (s *Server) boundPorts() []*port {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Collect(maps.Values(s.portsByAddr))
 }
 
-// IsOpen tells whether all addresses of the Program's listeners are bound.
+// IsListening reports whether all addresses of the listeners in prog are bound.
 func (s *Server) IsListening(prog *compiled.Config) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -114,7 +124,7 @@ func (s *Server) IsListening(prog *compiled.Config) bool {
 	})
 }
 
-// Addresses returns where the listeners of the configuration in force are bound.
+// Addresses returns the addresses on which the server is listening.
 func (s *Server) Addresses() (all []net.Addr) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -124,12 +134,12 @@ func (s *Server) Addresses() (all []net.Addr) {
 	return all
 }
 
-// Close closes the sockets and ends all connections.
+// Close closes all listening sockets and connections.
 func (s *Server) Close() {
 	s.mu.Lock()
 	s.closed = true
 	for _, p := range s.portsByAddr {
-		_ = p.listener.Close() // the process ends: there is nobody to tell
+		_ = p.listener.Close() // the process is exiting
 	}
 	s.mu.Unlock()
 	for _, a := range s.Acceptors() {
@@ -137,21 +147,22 @@ func (s *Server) Close() {
 	}
 }
 
-// Acceptors returns what serves the HBONE connections, those of ports that are closed included: their connections go on for a while.
+// Acceptors returns the acceptors of all ports. It includes those of closed
+// ports, whose connections may still be draining.
 func (s *Server) Acceptors() []*hbone.Acceptor {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Clone(s.acceptors)
 }
 
-// Drain ends all HBONE connections in good order.
+// Drain gracefully shuts down all HBONE connections. It does not wait for them.
 func (s *Server) Drain(d hbone.DrainOptions) {
 	for _, a := range s.Acceptors() {
 		a.Drain(d)
 	}
 }
 
-// Streams is the number of tunnels that are open.
+// ActiveStreams returns the number of open tunnels.
 func (s *Server) ActiveStreams() (n int) {
 	for _, a := range s.Acceptors() {
 		n += a.ActiveStreams()

@@ -26,11 +26,12 @@ func (s *Server) Recheck() {
 	}
 }
 
-// A view is a tunnel's state under one Program. It is immutable.
+// A configView is a tunnel's state under one compiled configuration. It is
+// immutable.
 type configView struct {
 	config *compiled.Config
 	// portChain serves CONNECT requests, and chain serves the tunnel's
-	// destination. Either is nil if the Program has none.
+	// destination. Either is nil if the configuration has none.
 	portChain, chain *compiled.Chain
 	// result applies to everything that is in flight in the tunnel.
 	result recheck.Result
@@ -39,21 +40,21 @@ type configView struct {
 
 	// closed is true if the tunnel accepts no more requests.
 	closed bool
-	// needsAdmission is true if the tunnel must first pass a network filter that
-	// was added or changed.
+	// needsAdmission is true if the tunnel must first pass a network filter
+	// that was added or changed.
 	needsAdmission bool
-	// deadline, if not nil, is when the tunnel stops accepting requests because a
-	// guard for CONNECT requests was added or changed.
+	// deadline, if not nil, is when the tunnel stops accepting requests because
+	// a guard for CONNECT requests was added or changed.
 	deadline *time.Time
 }
 
-// Current implements [exchange.Chains] and [tcpproxy.Chains].
+// Current implements [exchange.ChainResolver] and [tcpproxy.ChainResolver].
 func (c *tunneledConn) Current() (*compiled.Chain, recheck.Result) {
 	v := c.currentView()
 	return v.chain, v.result
 }
 
-// Now implements [exchange.Chains].
+// ForNewRequest implements [exchange.ChainResolver].
 func (c *tunneledConn) ForNewRequest() *compiled.Chain {
 	v := c.currentView()
 	if v.needsAdmission {
@@ -65,8 +66,8 @@ func (c *tunneledConn) ForNewRequest() *compiled.Chain {
 	return v.chain
 }
 
-// currentView returns the view for the active Program. It never waits for a
-// service.
+// currentView returns the view for the active configuration. It never waits for
+// a service.
 func (c *tunneledConn) currentView() *configView {
 	if v := c.view.Load(); v != nil && v.config == c.server.ActiveConfig.Load() {
 		return v
@@ -123,9 +124,9 @@ func (c *tunneledConn) hasNetworkFilters(v *configView) bool {
 	return c.carriesHTTP && v.chain != nil && v.chain.HTTP != nil && v.chain.ConfigErr == nil
 }
 
-// admitAgain runs changed network filters for a new request in an open tunnel,
-// and returns the resulting view. A service that has already allowed the tunnel
-// is not called again.
+// readmit runs changed network filters for a new request in an open tunnel, and
+// returns the resulting view. A service that has already allowed the tunnel is
+// not called again.
 //
 // Only new requests wait here. The filters run on copies of the connection,
 // because in-flight requests are still reading the original.
@@ -151,7 +152,8 @@ func (c *tunneledConn) readmit() *configView {
 			}
 			c.compareLocked(next)
 			if !inside.State.Equal(&c.info.State) {
-				// The client must reconnect before HTTP filters see the new state.
+				// The client must reconnect before HTTP filters see the new
+				// state.
 				next.result = next.result.Or(recheck.Result{Action: recheck.Drain})
 			}
 		} else {
@@ -162,7 +164,7 @@ func (c *tunneledConn) readmit() *configView {
 	}
 }
 
-// admitCopy runs the network filters of chain on a copy of conn, unless they
+// admitOnCopy runs the network filters of chain on a copy of conn, unless they
 // have the same guards as the plan that conn has passed.
 func admitOnCopy(conn *filter.Conn, passed *recheck.Plan, chain *compiled.Chain) (_ *filter.Conn, allowed bool) {
 	if recheck.SameStages(passed, chain.NetworkPlan) {
@@ -173,9 +175,10 @@ func admitOnCopy(conn *filter.Conn, passed *recheck.Plan, chain *compiled.Chain)
 	return clone, runNetworkFilters(nopResetNotifier{}, chain, clone) == nil
 }
 
-// drainDeadline returns when tunnels stop accepting requests if they were opened
-// before the guards of chain took effect. An idle tunnel is not rechecked until
-// its next request, so the port remembers the time of the change.
+// drainDeadline returns when tunnels stop accepting requests if they were
+// opened before the guards of chain took effect. An idle tunnel is not
+// rechecked until its next request, so the port remembers the time of the
+// change.
 func (p *port) drainDeadline(chain *compiled.Chain) time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()

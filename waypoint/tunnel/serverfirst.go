@@ -12,27 +12,38 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
 )
 
-// speakers find out about servers that speak first, as those of MySQL and SMTP, on ports that count as HTTP. Nothing is sent to an endpoint there before the client
-// has said something, and the client waits for the server: both are silent, and no request ever fails.
+// A serverFirstDetector detects server-first protocols, such as MySQL and SMTP,
+// on ports that are treated as HTTP. On such a port the proxy does not connect
+// upstream until the client sends data, while the client waits for the server.
+// The connection hangs, but no request fails.
 //
-// So when a client has said nothing for a while, and the service has never answered a request, the waypoint connects to an endpoint itself and listens. Most such
-// clients only keep a connection for later, and their servers say nothing either.
+// If a client has been silent for a while and the service has never responded
+// to a request, the detector connects to an endpoint and waits for a greeting.
+// Most silent clients have only opened a connection for later use, and their
+// servers send nothing.
 type serverFirstDetector struct {
-	mu        sync.Mutex
-	lastProbe map[string]time.Time // when, by filter chain; in the far future: it speaks first
+	mu sync.Mutex
+	// lastProbe maps a filter chain name to the time of its last probe. A time
+	// in the future marks a server-first service.
+	lastProbe map[string]time.Time
 }
 
 const (
-	// silence is after how long a client may be waiting for the server.
+	// clientSilenceThreshold is how long a client must be silent before it is
+	// suspected of waiting for the server.
 	clientSilenceThreshold = 2 * time.Second
-	// greeting is how long a server that speaks first may take for it.
+	// greetingTimeout is how long a probe waits for the server's greeting.
 	greetingTimeout = 2 * time.Second
-	// askAgain is how long the answer counts that a server does not speak first. One that does is not asked again: some count connections that come to nothing.
+	// reprobeInterval is how long a negative probe result is valid. A
+	// server-first service is never probed again, because some servers count
+	// aborted connections.
 	reprobeInterval = 10 * time.Minute
 	neverReprobe    = 100 * 365 * 24 * time.Hour
 )
 
-// watch looks after a client that has not said anything yet. One that asks a service which has answered requests costs next to nothing.
+// watch starts monitoring the tunnel c, whose client has not sent data yet. It
+// logs a failure if the client stays silent and the service is server-first.
+// The cost is negligible for a service that has already responded to requests.
 func (k *serverFirstDetector) watch(s *Server, c *tunneledConn, chain *compiled.Chain) {
 	if chain == nil {
 		return
@@ -54,12 +65,13 @@ func (k *serverFirstDetector) watch(s *Server, c *tunneledConn, chain *compiled.
 	if !isServerFirst {
 		k.lastProbe[chain.Name] = now
 	}
-	r := newConnRecord(&c.info, now) // a push may change what is known of the connection
+	// Copy the attributes now, because a push may change them.
+	r := newConnRecord(&c.info, now)
 	r.FilterChain = chain.Name
 	time.AfterFunc(clientSilenceThreshold, func() {
 		switch {
 		case c.clientActive.Load():
-			if !isServerFirst { // the next client may be a silent one
+			if !isServerFirst { // the next client may be silent
 				k.setLastProbe(chain.Name, time.Time{})
 			}
 			return
@@ -78,16 +90,17 @@ func (k *serverFirstDetector) setLastProbe(chain string, at time.Time) {
 	k.mu.Unlock()
 }
 
-// speaks tells whether an endpoint says something before it is asked.
+// probeServerFirst connects to an endpoint of upstream and reports whether it
+// sends data before receiving any.
 func probeServerFirst(upstream *cluster.Cluster) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), greetingTimeout)
 	defer cancel()
 	conn, err := upstream.Connect(ctx)
 	if err != nil {
-		return false // the first request will tell why
+		return false // the first request reports the error
 	}
 	defer func() { _ = conn.Close() }()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-	n, _ := conn.Read(make([]byte, 1)) // without a byte it says nothing, for whatever reason
+	n, _ := conn.Read(make([]byte, 1)) // any error counts as no greeting
 	return n > 0
 }

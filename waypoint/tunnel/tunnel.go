@@ -1,13 +1,15 @@
-// Package tunnel serves what comes in over HBONE. A client's ztunnel opens a connection, and in it a CONNECT for each connection that the client makes.
+// Package tunnel serves traffic that arrives over HBONE. A client's ztunnel
+// opens an HBONE connection, and sends one CONNECT request on it for each
+// connection that the client makes.
 //
-//	ports.go      the sockets, one for each address of a listener
-//	accept.go     an HBONE connection: TLS, who the client is, and its streams. Each is a CONNECT, an exchange like any other
-//	tunnel.go     what is inside of a CONNECT: to which service, which protocol, which filter chain. That chain makes it requests
-//	              (package exchange) or a TCP session (package tcpproxy)
-//	recheck.go    how a configuration push affects open tunnels and HBONE connections
-//	parked.go     a tunnel whose client has said nothing yet; speakers.go finds out whether it waits for the server
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+//	ports.go        binds one socket for each address of a listener
+//	accept.go       handles TLS and the client's identity, and serves each
+//	                CONNECT as an ordinary HTTP exchange
+//	tunnel.go       selects the service, protocol and filter chain of a tunnel,
+//	                and passes it to package exchange or package tcpproxy
+//	recheck.go      applies a configuration push to open tunnels and connections
+//	parked.go       parks a tunnel whose client has not sent data yet
+//	serverfirst.go  detects that such a client is waiting for the server
 package tunnel
 
 import (
@@ -41,51 +43,59 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/tcpproxy"
 )
 
-// Options are what a Server needs of the rest of the process.
+// Options holds the dependencies and settings of a [Server].
 type Options struct {
 	ActiveConfig *atomic.Pointer[compiled.Config]
-	Exchange     *exchange.Env // for HTTP, the CONNECT of a tunnel included; New sets its Enter
-	TCP          *tcpproxy.Env
-	H2           h2.Options // what all connections that clients make have in common
-	TLSContexts  *identity.ContextCache
-	GC           *memory.Reclaimer
-	FailureLog   *diagnosis.Log
-	Log          *slog.Logger
+	// Exchange serves all HTTP requests, including CONNECT. New sets its
+	// NewTunnelHandler field.
+	Exchange    *exchange.Env
+	TCP         *tcpproxy.Env
+	H2          h2.Options // base options for downstream HTTP/2
+	TLSContexts *identity.ContextCache
+	GC          *memory.Reclaimer
+	FailureLog  *diagnosis.Log
+	Log         *slog.Logger
 
-	// Listen binds an address that the configuration names.
+	// Listen binds a listener address from the configuration.
 	Listen func(netip.AddrPort) (net.Listener, error)
-	// HandshakeFailed is told of connections whose TLS handshake fails.
+	// OnHandshakeError is called for each connection whose TLS handshake fails.
 	OnHandshakeError func(remote net.Addr, err error)
-	// Life is that of HBONE connections whose listener sets no limit.
+	// ConnLifetime limits the lifetime of HBONE connections whose listener sets
+	// no limit.
 	ConnLifetime compiled.ConnectionLifetime
-	// Latecomers is for how long clients may still come to a listener that is gone.
+	// NewConnGrace is how long newly accepted connections are served before
+	// they receive a GOAWAY, after their listener has been removed.
 	NewConnGrace time.Duration
-	// DrainTime is how long connections and tunnels may continue after a push has
-	// removed their listener, rejected their client or changed one of their guards.
-	// If it is zero, [recheck.DefaultDrainTime] applies.
+	// DrainTime is how long connections and tunnels may continue after a push
+	// has removed their listener, rejected their client or changed one of their
+	// guards. If it is zero, [recheck.DefaultDrainTime] applies.
 	DrainTime time.Duration
 }
 
-// Server serves the ports of the configuration in force, and the tunnels that clients open there.
+// A Server listens on the ports of the active configuration, and serves the
+// tunnels that clients open on them.
 type Server struct {
 	Options
-	FairShare    *memory.FairShare        // ends tunnels for those of clients that have fewer
-	ShedTunnels  atomic.Uint64            // tunnels that were refused, because nobody had to make room
-	ConnLimit    hbone.ConnLimit          // of the connections of all ports together
-	PendingConns hbone.PendingConnLimiter // connections of all ports that have had no stream yet
+	// FairShare evicts tunnels in favor of clients that have fewer of them.
+	FairShare *memory.FairShare
+	// ShedTunnels counts the tunnels that were rejected because no other tunnel
+	// could be evicted.
+	ShedTunnels  atomic.Uint64
+	ConnLimit    hbone.ConnLimit          // shared by all ports
+	PendingConns hbone.PendingConnLimiter // connections without a stream, on all ports
 
 	mu          sync.Mutex
 	portsByAddr map[netip.AddrPort]*port
-	acceptors   []*hbone.Acceptor // those of ports that are closed included: their connections go on for a while
+	acceptors   []*hbone.Acceptor // includes closed ports that are draining
 	closed      bool
 
-	sessions    sync.Map // *tcpproxy.Session, those that are open
+	sessions    sync.Map // set of open *tcpproxy.Session
 	serverFirst serverFirstDetector
 	recheckMu   sync.Mutex
 	lastConnID  atomic.Uint64
 }
 
-// New returns a Server that has no port yet; see [Server.Bind].
+// New returns a Server that is not listening yet; see [Server.Bind].
 func New(o Options) *Server {
 	o.DrainTime = cmp.Or(o.DrainTime, recheck.DefaultDrainTime)
 	s := &Server{Options: o, portsByAddr: map[netip.AddrPort]*port{}}
@@ -94,24 +104,30 @@ func New(o Options) *Server {
 	return s
 }
 
-// newID returns the number of a connection, be it one of HBONE or one inside of a tunnel.
+// newConnID returns a unique ID for an HBONE connection or a tunneled
+// connection.
 func (s *Server) newConnID() uint64 { return s.lastConnID.Add(1) }
 
-// enter makes the inside of a CONNECT before it is answered. Envoy's answer to one that leads nowhere has two forms, and this is what
-// makes the difference: without sniffing the chain is picked at once and its absence is a 503; with sniffing the 200 comes first
-// and a reset follows.
+// newTunnelHandler returns the handler for a CONNECT request, or nil if it has
+// no destination. It is called before the response is sent.
+//
+// Like Envoy, the proxy rejects a tunnel without a destination in one of two
+// ways. Without protocol detection, the chain is selected immediately and a
+// missing chain results in a 503. With protocol detection, the 200 is sent
+// first and the tunnel is then reset.
 func (s *Server) newTunnelHandler(
 	x *filter.Exchange, a *exchange.Admission, to *compiled.InternalListener,
 ) exchange.TunnelHandler {
 	if to.ConfigErr != nil {
-		return nil // the exchange says why
+		return nil // the exchange reports the reason
 	}
 	c := &tunneledConn{server: s, admission: a, listenerName: to.Name, internalListener: to}
 	in := &c.info
 	in.ID, in.Peer, in.TunnelStart = s.newConnID(), x.Conn.Peer, x.Record.Start.UnixNano()
 	in.Listener, in.BufferLimit = to.Name, to.BufferLimit
 	x.Conn.State.CopyShared(&x.State, &in.State)
-	if to.RestoresOriginalDst { // addresses as the listener filter original_dst restores them
+	// Restore the addresses as the original_dst listener filter does.
+	if to.RestoresOriginalDst {
 		in.Local = originalDst(&in.State)
 		if text, ok := in.State.Get(filter.OriginalDstRemoteKey); ok {
 			if a, err := netip.ParseAddrPort(text); err == nil {
@@ -122,14 +138,15 @@ func (s *Server) newTunnelHandler(
 	c.authority, _ = in.State.Get(filter.AuthorityKey)
 	c.protocolMatch = to.Lookup(c.authority, in.Local)
 	if c.protocolMatch == nil && (!in.Local.IsValid() || !to.InspectsHTTP(in.Local.Port())) {
-		logNoChain(in, to, nil) // the exchange tells the log of failures
+		logNoChain(in, to, nil) // the exchange writes the failure log
 		return nil
 	}
 	return c
 }
 
-// target is where a CONNECT wants to go, read from filter state as listener filter original_dst does. A hostname, a missing or
-// bad port and an IPv4-mapped address yield nothing, as in Envoy.
+// originalDst returns the destination of a CONNECT request from filter state,
+// as the original_dst listener filter does. As in Envoy, the result is invalid
+// for a hostname, a missing or invalid port, or an IPv4-mapped address.
 func originalDst(state *filter.State) netip.AddrPort {
 	text, _ := state.Get(filter.OriginalDstLocalKey)
 	a, err := netip.ParseAddrPort(text)
@@ -139,24 +156,27 @@ func originalDst(state *filter.State) netip.AddrPort {
 	return a
 }
 
-// canonicalPort refuses ports that netip reads but that another parser may read otherwise ("080").
+// hasCanonicalPort reports whether the port of the address text has no leading
+// zeros. netip accepts "080", but another parser may interpret it differently.
 func hasCanonicalPort(text string) bool {
 	port := text[strings.LastIndexByte(text, ':')+1:]
 	return port == "0" || port[0] != '0'
 }
 
-// inner is the connection inside a tunnel, and how to find its chain again when the configuration has changed.
+// A tunneledConn is the connection inside a tunnel. It keeps the information
+// needed to look up its filter chain again after a configuration change.
 type tunneledConn struct {
 	server       *Server
-	admission    *exchange.Admission // of the CONNECT
+	admission    *exchange.Admission // of the CONNECT request
 	info         filter.Conn
 	listenerName string
 	authority    string
 	protocol     compiled.SniffedProtocol
-	clientActive atomic.Bool         // the client has said something, or has left
-	httpConn     exchange.Connection // of HTTP
+	clientActive atomic.Bool         // the client sent data or disconnected
+	httpConn     exchange.Connection // used only for HTTP
 
-	// What the CONNECT met; until Serve.
+	// internalListener and protocolMatch are the results of routing the CONNECT
+	// request. Serve clears them.
 	internalListener *compiled.InternalListener
 	protocolMatch    *compiled.ProtocolMatch
 
@@ -165,21 +185,22 @@ type tunneledConn struct {
 	// admitting is held while changed network filters see the tunnel, which may
 	// involve calling a service. It is taken before mu.
 	admitMu sync.Mutex
-	// mu is held while a view is computed. It guards connect and networkPlan.
+	// mu is held while a view is computed. It guards admission and networkPlan.
 	mu          sync.Mutex
 	networkPlan *recheck.Plan              // the network filters that an HTTP tunnel has passed
 	view        atomic.Pointer[configView] // nil until it is first needed
 	firstView   configView                 // saves an allocation while no push arrives
 }
 
-// Serve implements [exchange.Inside].
+// Serve implements [exchange.TunnelHandler].
 func (c *tunneledConn) Serve(t message.Conn) {
 	s, to, leaf := c.server, c.internalListener, c.protocolMatch
-	c.internalListener, c.protocolMatch = nil, nil // a configuration that is replaced is not held by the tunnels that it met
+	// A long-lived tunnel must not keep an old configuration alive.
+	c.internalListener, c.protocolMatch = nil, nil
 	port := c.info.Local.Port()
 	var o *sniff.Inspector
-	// A chain that does not depend on the protocol needs no sniffing to be chosen. Envoy inspects all the same, and so delays
-	// a server that speaks first; ours does not.
+	// Skip protocol detection if the chain does not depend on the protocol.
+	// Envoy inspects in that case too, which delays server-first protocols.
 	if to.InspectsHTTP(port) && (leaf == nil || leaf.Chain == nil) {
 		o = sniff.NewInspector(t, to.InspectTimeout)
 		if leaf != nil {
@@ -211,7 +232,8 @@ func (c *tunneledConn) Serve(t message.Conn) {
 			if o == nil {
 				o = sniff.NewInspector(t, to.InspectTimeout)
 			}
-			// A name that only logs ask for is read when the hello passes: nobody waits for it.
+			// If only logs need the server name, read it as the ClientHello
+			// passes through instead of waiting for it.
 			if !chain.ReadsServerName {
 				session.WatchHello(to.InspectTimeout)
 			} else if err := c.readClientHello(o); err != nil {
@@ -219,7 +241,8 @@ func (c *tunneledConn) Serve(t message.Conn) {
 					t.Reset(inspectionResetCode(err))
 					return
 				}
-				session.WatchHello(to.InspectTimeout) // policy is asked again when a hello comes after all
+				// Policies are evaluated again if a ClientHello arrives later.
+				session.WatchHello(to.InspectTimeout)
 			}
 		}
 		s.sessions.Store(session, nil)
@@ -230,12 +253,14 @@ func (c *tunneledConn) Serve(t message.Conn) {
 	}
 }
 
-// goesOn tells whether a connection whose inspection ended with an error is served all the same, as one that is neither HTTP nor TLS.
+// shouldContinueAfter reports whether a connection is still served after its
+// inspection failed with err. It is then treated as neither HTTP nor TLS.
 func shouldContinueAfter(err error, to *compiled.InternalListener) bool {
 	return to.ContinueOnTimeout && errors.Is(err, sniff.ErrTimeout)
 }
 
-// unrecognised is how a tunnel ends whose client has not said what it wants: one that has left has done nothing wrong.
+// inspectionResetCode returns the reset code for a tunnel whose inspection
+// failed with err. A client that simply closed the connection gets NO_ERROR.
 func inspectionResetCode(err error) message.ResetCode {
 	if errors.Is(err, io.EOF) {
 		return message.NoError
@@ -243,15 +268,17 @@ func inspectionResetCode(err error) message.ResetCode {
 	return message.ConnectError
 }
 
-// hello notes what the client's TLS hello says.
+// readClientHello reads the client's TLS ClientHello and stores its server name
+// in c.info.
 func (c *tunneledConn) readClientHello(o *sniff.Inspector) error {
 	h, err := o.Hello()
 	c.info.RequestedServerName, c.info.UnreadableHello = h.ServerName, h.Kind == sniff.Unreadable
 	return err
 }
 
-// denied tells whether a network filter refuses a connection, or somebody whom one has asked about it; nil: nobody does. The peer of t can end the
-// wait for the answer.
+// runNetworkFilters runs the network filters of chain on info, and then their
+// deferred checks. It returns the first denial, or nil if the connection is
+// allowed. A reset of t cancels the checks.
 func runNetworkFilters(t resetNotifier, chain *compiled.Chain, info *filter.Conn) *filter.Denial {
 	info.Authz, info.PendingChecks = telemetry.Authz{}, nil
 	info.Metadata.Reset()
@@ -273,12 +300,13 @@ func runNetworkFilters(t resetNotifier, chain *compiled.Chain, info *filter.Conn
 	return nil
 }
 
-// peer may give up.
+// A resetNotifier reports that the peer of a connection has reset it.
 type resetNotifier interface {
 	OnReset(f func(*message.ResetError))
 }
 
-// anybody is the peer of a connection that goes on meanwhile: its codec hears when it ends.
+// nopResetNotifier never reports a reset. It is used for a connection that is
+// already serving requests, whose codec owns the OnReset callback.
 type nopResetNotifier struct{}
 
 func (nopResetNotifier) OnReset(func(*message.ResetError)) {}
@@ -305,7 +333,7 @@ func (s *Server) serveHTTP(t message.Conn, c *tunneledConn, chain *compiled.Chai
 	s.serveCodec(c, chain.HTTP.Codec, prefix)
 }
 
-// serveCodec finds out which version of HTTP the client speaks, and serves its requests.
+// serveCodec determines the client's HTTP version and serves its requests.
 func (s *Server) serveCodec(c *tunneledConn, codec hcmv3.HttpConnectionManager_CodecType, prefix []byte) {
 	t, isH2 := c.httpConn.Conn, c.protocol == compiled.H2C
 	switch {
@@ -314,14 +342,15 @@ func (s *Server) serveCodec(c *tunneledConn, codec hcmv3.HttpConnectionManager_C
 	case codec == hcmv3.HttpConnectionManager_HTTP1:
 		isH2 = false
 	case c.protocol == compiled.NotSniffed:
-		// codec_type AUTO on a port that is not sniffed: the HTTP codec itself looks for the preface.
+		// With codec_type AUTO on a port without protocol detection, the codec
+		// itself looks for the HTTP/2 preface.
 		buf := firstReadPool.Get().(*[firstReadSize]byte)
-		defer firstReadPool.Put(buf) // the codec has taken its bytes by then
+		defer firstReadPool.Put(buf) // the codec has copied the bytes by then
 		var err error
 		isH2, prefix, err = sniffPreface(t, buf[:0])
 		c.clientActive.Store(true)
 		if err != nil {
-			_ = t.Close() // the client left without a request
+			_ = t.Close() // the client closed without a request
 			return
 		}
 	}
@@ -333,12 +362,14 @@ func (s *Server) serveCodec(c *tunneledConn, codec hcmv3.HttpConnectionManager_C
 	}
 }
 
-// firstRead is the first read's size: idle tunnels wait in it.
+// firstReadSize is the size of the first read from a tunnel. It is small
+// because idle tunnels block in that read.
 const firstReadSize = 64
 
 var firstReadPool = sync.Pool{New: func() any { return new([firstReadSize]byte) }}
 
-// sniffPreface tells HTTP/2 from HTTP/1.1 by the first bytes, which it reads into buf.
+// sniffPreface reads the first bytes of t into buf, and reports whether they
+// are the HTTP/2 connection preface. It also returns the bytes that it read.
 func sniffPreface(t message.Conn, buf []byte) (isH2 bool, read []byte, err error) {
 	for {
 		n, err := t.Read(buf[len(buf):cap(buf)])
@@ -356,14 +387,16 @@ func sniffPreface(t message.Conn, buf []byte) (isH2 bool, read []byte, err error
 	}
 }
 
-// recordOf is the record of a connection that came to an end before there was a request, or a session.
+// newConnRecord returns a record for a connection that ended before any request
+// or TCP session started.
 func newConnRecord(in *filter.Conn, now time.Time) *telemetry.Record {
 	r := &telemetry.Record{Start: now}
 	in.FillRecord(r)
 	return r
 }
 
-// logNoChain tells the listener's own log of a tunnel that leads nowhere, and the log of failures, unless that is nil.
+// logNoChain reports a tunnel without a matching filter chain to the listener's
+// access logs and to the failure log. log may be nil.
 func logNoChain(in *filter.Conn, to *compiled.InternalListener, log *diagnosis.Log) {
 	r := newConnRecord(in, time.Now())
 	r.ResponseCodeDetails, r.NoChain = "filter_chain_not_found", true

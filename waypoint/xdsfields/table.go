@@ -1,7 +1,7 @@
-// Package fields says what becomes of each xDS field that may be set: fields.txt has a line for it. Package config takes the census of a configuration by it, package
-// route refuses single routes, and package identity TLS contexts.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// Package xdsfields classifies xDS fields by how gowaypoint supports them. The
+// embedded file fields.txt has a rule for each known field. Package config uses
+// the rules to report unsupported configuration. Packages route and identity
+// use them to make individual routes and TLS contexts fail closed.
 package xdsfields
 
 import (
@@ -18,18 +18,21 @@ import (
 //go:embed fields.txt
 var tableSource string
 
-// Class says what becomes of a field that is set.
+// A SupportClass specifies how the proxy handles an xDS field that is set.
 type SupportClass uint8
 
-// The classes. The order is that of concern.
+// The support classes, in order of increasing severity.
 const (
-	// Honoured: it has the effect that its documentation gives it.
+	// Supported means that the field has its documented effect.
 	Supported SupportClass = iota
-	// Inert: it has no effect here that anybody could miss; fields.txt says why.
+	// Inert means that the field has no observable effect in gowaypoint.
+	// fields.txt gives the reason.
 	Inert
-	// Reported: it is not honoured; the effect that is missed is no matter of security.
+	// Reported means that the field is unsupported, and is ignored and
+	// reported. Ignoring it does not affect security.
 	Reported
-	// Refused: it is not honoured and may not be passed over: the chain or cluster that holds it serves nobody.
+	// FailClosed means that the field is unsupported and unsafe to ignore. The
+	// chain or cluster that contains it serves no traffic.
 	FailClosed
 )
 
@@ -51,43 +54,52 @@ func (c *SupportClass) UnmarshalText(text []byte) error {
 	return fmt.Errorf("unknown field class %q", text)
 }
 
-// Rule is a line of fields.txt, or what stands in for one that is not there.
+// A Rule classifies one xDS field or extension type. It is either a line of
+// fields.txt or a default for an unlisted field.
 type Rule struct {
-	// Path is the message's full name, a dot and the field. Types that are known as TypedStruct only begin with "struct:".
+	// Path is the message's full name, a dot and the field name. Types that
+	// exist only as a TypedStruct have the prefix "struct:".
 	Path   string
 	Class  SupportClass
 	Reason string
-	// Elsewhere: who compiles the field refuses what it concerns, which may be less than the chain.
+	// EnforcedElsewhere is true if the code that compiles the field fails
+	// closed for it, possibly for less than the whole chain.
 	EnforcedElsewhere bool
-	// Whole: what is in the message is the business of who honours it.
+	// CoversSubfields is true if the code that supports the field also handles
+	// all fields nested in it, so that they have no rules.
 	CoversSubfields bool
-	// Values overrules the line for single values.
+	// ValueRules overrides the rule for specific values of the field.
 	ValueRules map[string]*Rule
 }
 
-// Table is fields.txt. It is not changed once it is loaded.
+// A Table is the parsed content of fields.txt. It must not be modified.
 type Table struct {
 	Rules map[string]*Rule // by path
-	// Types are extensions that one line decides about, by the type of their configuration.
+	// TypeRules holds the rules that apply to an entire extension, by
+	// configuration type.
 	TypeRules map[string]*Rule
-	// Messages are those that have a section, by name.
+	// ListedMessages holds the names of the messages that have a section in
+	// fields.txt.
 	ListedMessages map[string]bool
-	// secure are prefixes of message names whose unlisted fields are refused.
+	// securePrefixes lists the prefixes of message names whose unlisted fields
+	// fail closed.
 	securePrefixes []string
 }
 
-// Load returns the table, which is parsed once.
+// Load returns the table. It parses fields.txt on the first call.
 var Load = sync.OnceValue(func() *Table {
 	t, err := parseTable(tableSource)
 	if err != nil {
-		panic(err) // it is part of the program, and a test reads it
+		panic(err) // the file is embedded and tested
 	}
 	return t
 })
 
-// Of is the rule of a field.
+// RuleFor returns the rule for the field fd, or a default rule if it is
+// unlisted.
 func (t *Table) RuleFor(fd protoreflect.FieldDescriptor) *Rule {
-	// Not fd.FullName(): that of an extension field does not name the message.
+	// Do not use fd.FullName, because for an extension field it does not
+	// include the message.
 	message := fd.ContainingMessage().FullName()
 	path := string(message) + "." + string(fd.Name())
 	if r := t.Rules[path]; r != nil {
@@ -96,14 +108,14 @@ func (t *Table) RuleFor(fd protoreflect.FieldDescriptor) *Rule {
 	return t.UnlistedRule(message, path)
 }
 
-// parse reads lines of the form
+// parseTable parses the content of fields.txt, whose lines have these forms:
 //
 //	[message]
-//	field, field = VALUE | class | where or why
+//	field, field = VALUE | class | location or reason
 //	secure | prefix
-//	whole | message | class | why
+//	whole | message | class | reason
 //
-// A rule's path is the message's full name, a dot and the field. Types that are known as TypedStruct only begin with "struct:".
+// See [Rule.Path] for how the rules are keyed.
 func parseTable(text string) (*Table, error) {
 	t := &Table{Rules: map[string]*Rule{}, TypeRules: map[string]*Rule{}, ListedMessages: map[string]bool{}}
 	message := ""
@@ -130,7 +142,8 @@ func parseTable(text string) (*Table, error) {
 	return t, nil
 }
 
-// parseRule reads the three columns of a line. Path is the first as it stands.
+// parseRule parses the three columns of a line. The result's Path is the
+// unprocessed first column.
 func parseRule(line string) (Rule, error) {
 	cols := strings.SplitN(line, "|", 3)
 	if len(cols) != 3 || cols[2] == "" {
@@ -144,7 +157,7 @@ func parseRule(line string) (Rule, error) {
 	return Rule{Path: strings.TrimSpace(cols[0]), Class: SupportClass(class), Reason: strings.TrimSpace(cols[2])}, nil
 }
 
-// addWhole enters a line that is about a type as a whole.
+// addTypeRule adds a "whole" line, which classifies an entire extension type.
 func (t *Table) addTypeRule(line string) error {
 	r, err := parseRule(line)
 	if err != nil {
@@ -153,12 +166,14 @@ func (t *Table) addTypeRule(line string) error {
 	if t.TypeRules[r.Path] != nil {
 		return fmt.Errorf("duplicate entry for %s", r.Path)
 	}
-	r.EnforcedElsewhere = true // a filter that is not there is refused by name when the chain is compiled
+	// The chain compiler fails closed for an unimplemented filter.
+	r.EnforcedElsewhere = true
 	t.TypeRules[r.Path] = &r
 	return nil
 }
 
-// addFields enters a line that is about fields of a message.
+// addFieldRules adds a line that classifies one or more fields of the given
+// message.
 func (t *Table) addFieldRules(message, line string) error {
 	all, err := parseRule(line)
 	if err != nil {
@@ -200,7 +215,9 @@ func (t *Table) addRule(r *Rule) error {
 	return nil
 }
 
-// Unlisted is the rule for a path without a line.
+// UnlistedRule returns the default rule for a path that fields.txt does not
+// list. Its class is FailClosed if message is security sensitive, and Reported
+// otherwise.
 func (t *Table) UnlistedRule(message protoreflect.FullName, path string) *Rule {
 	for _, p := range t.securePrefixes {
 		if strings.HasPrefix(string(message), p) {

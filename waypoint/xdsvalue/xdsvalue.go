@@ -1,6 +1,5 @@
-// Package setting reads the values that occur all over Envoy's configuration: those that may be left out, fractions, and lists.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// Package xdsvalue reads the kinds of values that occur throughout Envoy's
+// configuration: optional wrapper values, durations, fractions and lists.
 package xdsvalue
 
 import (
@@ -13,13 +12,14 @@ import (
 	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 )
 
-// wrapper is a message around one value, which tells "not set" from zero: a UInt32Value, a BoolValue, a Percent.
+// A wrapperMessage is a protobuf message that wraps one value to distinguish
+// unset from zero, such as UInt32Value, BoolValue or Percent.
 type wrapperMessage[T any] interface {
 	comparable
 	GetValue() T
 }
 
-// Or returns the value in w, or otherwise if w is not set.
+// Or returns the value in w, or def if w is nil.
 func Or[T any, W wrapperMessage[T]](w W, def T) T {
 	var unset W
 	if w == unset {
@@ -28,7 +28,7 @@ func Or[T any, W wrapperMessage[T]](w W, def T) T {
 	return w.GetValue()
 }
 
-// Duration returns d, or otherwise if d is not set.
+// Duration returns d as a time.Duration, or def if d is nil.
 func Duration(d *durationpb.Duration, def time.Duration) time.Duration {
 	if d == nil {
 		return def
@@ -36,7 +36,8 @@ func Duration(d *durationpb.Duration, def time.Duration) time.Duration {
 	return d.AsDuration()
 }
 
-// Fraction returns p as numbers; nil is 0 of 100.
+// Fraction returns the numerator and denominator of p. If p is nil, it returns
+// 0 and 100.
 func Fraction(p *typev3.FractionalPercent) (numerator, denominator uint32) {
 	switch p.GetDenominator() {
 	case typev3.FractionalPercent_TEN_THOUSAND:
@@ -47,7 +48,9 @@ func Fraction(p *typev3.FractionalPercent) (numerator, denominator uint32) {
 	return p.GetNumerator(), 100
 }
 
-// Each compiles the elements of a list, up to the first that fails. where is the format of that one's error, with its index: "rules[%d]: %w".
+// CompileEach calls compile for each element of list and returns the results.
+// It stops at the first error, and formats the element's index and the error
+// with errFormat, such as "rules[%d]: %w".
 func CompileEach[M, C any](errFormat string, list []M, compile func(M) (C, error)) ([]C, error) {
 	out := slices.Grow([]C(nil), len(list))
 	for i, m := range list {

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// Field numbers of istio.workload.Workload and Locality.
+// The field numbers of istio.workload.Workload and Locality.
 const (
 	fieldName              = 1
 	fieldNamespace         = 2
@@ -35,14 +35,19 @@ const (
 	fieldSubzone = 3
 )
 
-// What an elided field means.
+// The values that istiod implies when it omits a field.
 const (
 	defaultName        = "default"
 	defaultTrustDomain = "cluster.local"
 )
 
-// Decode reads a serialised istio.workload.Workload. It follows the rules of protobuf: unknown fields are skipped, the last value of
-// a field that occurs twice holds, a field of the wrong wire type is unknown. It does not keep b. The error names the field.
+// Decode parses a serialized istio.workload.Workload. It follows protobuf's
+// rules: unknown fields and fields with the wrong wire type are skipped, and
+// the last value of a scalar field that occurs more than once is used. Decode
+// does not retain b.
+//
+// It returns an error that names the field if b is malformed, an address has an
+// invalid length, or the UID is empty.
 func Decode(b []byte) (*Workload, error) {
 	w := &Workload{Healthy: true}
 	var packer stringPacker
@@ -108,7 +113,7 @@ func decodeWorkload(b []byte, w *Workload, packer *stringPacker) error {
 			case fieldWorkloadType:
 				w.WorkloadType = Type(int32(varint))
 			case fieldStatus:
-				w.Healthy = int32(varint) == 0 // an enum has 32 bits
+				w.Healthy = int32(varint) == 0 // enums are 32 bits wide
 			case fieldNetworkMode:
 				w.HostNetwork = int32(varint) == 1
 			}
@@ -138,8 +143,9 @@ func decodeLocality(b []byte, w *Workload, packer *stringPacker) error {
 	return nil
 }
 
-// eachField calls f for each field of a message: with bytes if it is length-delimited, with varint if it is that; other fields are
-// passed over.
+// forEachField calls f for each field of the serialized message b. For a
+// length-delimited field, bytes is the payload. For a varint field, varint is
+// the value. For other wire types both are zero.
 func forEachField(b []byte, f func(num protowire.Number, typ protowire.Type, bytes []byte, varint uint64) error) error {
 	for len(b) > 0 {
 		num, typ, n := protowire.ConsumeTag(b)
@@ -168,8 +174,10 @@ func forEachField(b []byte, f func(num protowire.Number, typ protowire.Type, byt
 	return nil
 }
 
-// texts collects the strings of a workload in order to allocate them as one. A mesh has many thousands of workloads with a dozen
-// strings each, most of them shorter than the overhead of an allocation.
+// A stringPacker collects the string fields of a workload so that they can
+// share one allocation. A mesh has many thousands of workloads with a dozen
+// strings each, and most of those strings are shorter than the overhead of an
+// allocation.
 type stringPacker struct {
 	parts [16]struct {
 		field *string
@@ -184,7 +192,7 @@ func (t *stringPacker) add(name string, field *string, value []byte) error {
 	}
 	for i := range t.parts[:t.count] {
 		if t.parts[i].field == field {
-			t.parts[i].value = value // the last one holds
+			t.parts[i].value = value // the last occurrence wins
 			return nil
 		}
 	}

@@ -22,7 +22,7 @@ var allWorkloadFields = map[string]any{
 	"addresses": [][]byte{
 		{10, 0, 0, 1}, netip.MustParseAddr("fd00::1").AsSlice(), netip.MustParseAddr("::ffff:10.0.0.1").AsSlice(),
 	},
-	// These are skipped.
+	// Decode skips the following fields.
 	"hostname": []byte("cart.example"), "tunnel_protocol": int32(1), "native_tunnel": true,
 	"authorization_policies": [][]byte{[]byte("a"), []byte("b")},
 }
@@ -95,11 +95,14 @@ func TestDecodeErrors(t *testing.T) {
 	}
 }
 
-// FuzzDecode compares with the protobuf library: the same bytes are accepted, save for our own two rules, and mean the same.
+// FuzzDecode verifies that Decode accepts the same inputs as the protobuf
+// library and produces the same values. The only exceptions are Decode's checks
+// for an empty UID and for invalid addresses.
 func FuzzDecode(f *testing.F) {
 	good := encodeWorkload(f, allWorkloadFields)
 	f.Add(good)
-	f.Add(append(good, good...)) // fields that occur twice: the last one holds, messages merge
+	// If fields occur twice, the last scalar wins and messages are merged.
+	f.Add(append(good, good...))
 	f.Add(encodeWorkload(f, map[string]any{"uid": "u"}))
 	f.Add([]byte{0x0b, 0x0c}) // an empty group
 	desc := workloadDescriptor(f)

@@ -11,8 +11,9 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 )
 
-// schema is istio.workload.Workload as a descriptor in a registry of its own, so that tests encode and decode with the real protobuf
-// library. Fields that Decode skips are here too, to be skipped.
+// workloadDescriptor returns a descriptor for istio.workload.Workload in a
+// private registry, so that tests can encode and decode with the real protobuf
+// library. It includes some fields that Decode skips, to test the skipping.
 func workloadDescriptor(t testing.TB) protoreflect.MessageDescriptor {
 	t.Helper()
 	field := func(
@@ -26,13 +27,15 @@ func workloadDescriptor(t testing.TB) protoreflect.MessageDescriptor {
 	const (
 		str   = descriptorpb.FieldDescriptorProto_TYPE_STRING
 		bin   = descriptorpb.FieldDescriptorProto_TYPE_BYTES
-		i32   = descriptorpb.FieldDescriptorProto_TYPE_INT32 // the wire form of an enum
+		i32   = descriptorpb.FieldDescriptorProto_TYPE_INT32 // same wire form as an enum
 		flag  = descriptorpb.FieldDescriptorProto_TYPE_BOOL
 		embed = descriptorpb.FieldDescriptorProto_TYPE_MESSAGE
 	)
 	addresses := field("addresses", 3, bin)
 	addresses.Label = descriptorpb.FieldDescriptorProto_LABEL_REPEATED.Enum()
-	policies := field("authorization_policies", 16, bin) // a string, but Decode does not look into what it skips
+	// The real field is a string, but Decode does not validate the fields that
+	// it skips.
+	policies := field("authorization_policies", 16, bin)
 	policies.Label = descriptorpb.FieldDescriptorProto_LABEL_REPEATED.Enum()
 	locality := field("locality", 24, embed)
 	locality.TypeName = proto.String(".istio.workload.Locality")
@@ -60,7 +63,9 @@ func workloadDescriptor(t testing.TB) protoreflect.MessageDescriptor {
 	return file.Messages().ByName("Workload")
 }
 
-// message builds a Workload; keys are field names, "region" and so on belong to the locality.
+// newWorkloadMessage builds a Workload message from fields, which maps field
+// names to values. The keys "region", "zone" and "subzone" set the fields of
+// the locality.
 func newWorkloadMessage(t testing.TB, fields map[string]any) *dynamicpb.Message {
 	t.Helper()
 	m := dynamicpb.NewMessage(workloadDescriptor(t))

@@ -6,11 +6,14 @@ import (
 	"sync/atomic"
 )
 
-// shardCount keeps a change cheap: with 100,000 workloads, one that changes copies a map of 400, not of 100,000.
+// shardCount is the number of shards in a shardedMap. It keeps updates cheap:
+// with 100,000 workloads, changing one copies a map of about 400 entries.
 const shardCount = 256
 
-// shards is a map for many readers and one writer. It is split by hash into small maps that are never modified: a writer copies the
-// ones that it changes and swaps them. (sync.Map would allocate to box the key of each look-up.)
+// A shardedMap is a copy-on-write map for many readers and one writer. Keys are
+// distributed by hash over small immutable maps, and the writer replaces the
+// maps that it changes with modified copies. A sync.Map would allocate on each
+// lookup to box the key.
 type shardedMap[K comparable, V any] struct {
 	seed   maphash.Seed
 	shards [shardCount]atomic.Pointer[map[K]V]
@@ -41,12 +44,14 @@ func (s *shardedMap[K, V]) len() int {
 	return n
 }
 
-// edit begins a change. There must be only one at a time.
+// beginEdit starts a set of changes to s. Only one edit may be in progress at a
+// time.
 func (s *shardedMap[K, V]) beginEdit() *mapEdit[K, V] {
 	return &mapEdit[K, V]{base: s, copiedShards: make(map[int]map[K]V)}
 }
 
-// edit is a change that readers do not see yet.
+// A mapEdit is a set of changes to a shardedMap that is invisible to readers
+// until commit is called.
 type mapEdit[K comparable, V any] struct {
 	base         *shardedMap[K, V]
 	copiedShards map[int]map[K]V
@@ -60,7 +65,8 @@ func (e *mapEdit[K, V]) get(k K) (V, bool) {
 	return e.base.get(k)
 }
 
-// shard returns the copy that k belongs to.
+// writableShard returns the edit's private copy of the shard for k, and creates
+// the copy on first use.
 func (e *mapEdit[K, V]) writableShard(k K) map[K]V {
 	i := e.base.shardIndex(k)
 	m, ok := e.copiedShards[i]
@@ -78,7 +84,7 @@ func (e *mapEdit[K, V]) writableShard(k K) map[K]V {
 func (e *mapEdit[K, V]) set(k K, v V) { e.writableShard(k)[k] = v }
 func (e *mapEdit[K, V]) remove(k K)   { delete(e.writableShard(k), k) }
 
-// commit shows the change to readers.
+// commit publishes the modified shards to readers, one shard at a time.
 func (e *mapEdit[K, V]) commit() {
 	for i, m := range e.copiedShards {
 		if len(m) == 0 {

@@ -16,12 +16,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// istiod does with workloads what istiod does: on the first stream it sends all; on the next, only what the client does not hold in the
-// present version, and the removal of what is gone.
+// A fakeIstiod serves workloads as istiod does. On the first stream it sends
+// all of them. On the second it expects the client to report the current
+// versions, and sends only a removal.
 type fakeIstiod struct {
 	discoveryv3.UnimplementedAggregatedDiscoveryServiceServer
 	streamCount int
-	workloads   []*discoveryv3.Resource // the last one is gone when the second stream comes
+	workloads   []*discoveryv3.Resource // the last is removed on the second stream
 	problems    chan string
 }
 
@@ -59,7 +60,8 @@ func (s *fakeIstiod) DeltaAggregatedResources(
 	return nil
 }
 
-// TestStream runs a Table behind a real client and server.
+// TestTableFollowsXDSStream runs a Table as the handler of a real client,
+// connected to a gRPC server.
 func TestTableFollowsXDSStream(t *testing.T) {
 	resource := func(name, version string, value []byte) *discoveryv3.Resource {
 		return &discoveryv3.Resource{
@@ -80,7 +82,7 @@ func TestTableFollowsXDSStream(t *testing.T) {
 	}
 	rpc := grpc.NewServer()
 	discoveryv3.RegisterAggregatedDiscoveryServiceServer(rpc, server)
-	go func() { _ = rpc.Serve(l) }() // ends by Stop
+	go func() { _ = rpc.Serve(l) }() // returns on Stop
 	defer rpc.Stop()
 
 	table := NewTable("")

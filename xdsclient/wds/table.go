@@ -9,17 +9,20 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// A Table finds workloads by address and by uid. Reading takes no lock and allocates nothing, so that each request may do it; a change
-// is seen by readers soon after, though not of all workloads at the same instant.
+// A Table indexes workloads by address and by UID. It is safe for concurrent
+// use. Lookups neither lock nor allocate, so they can be done for every
+// request. An update is not atomic: readers may see the changes to some
+// workloads before others.
 type Table struct {
 	network string
-	mu      sync.Mutex // held by whoever changes the table
+	mu      sync.Mutex // serializes updates
 	byUID   shardedMap[string, *Workload]
-	byAddr  shardedMap[netip.Addr, []*Workload] // in the order of arrival
+	byAddr  shardedMap[netip.Addr, []*Workload] // in order of arrival
 }
 
-// NewTable returns an empty table. network is the network that the proxy is in (ISTIO_META_NETWORK); it matters only where two
-// networks use the same address.
+// NewTable returns an empty table. network is the proxy's own network
+// (ISTIO_META_NETWORK). It is used only to choose between workloads that have
+// the same address in different networks.
 func NewTable(network string) *Table {
 	t := &Table{network: network}
 	t.byUID.init()
@@ -27,18 +30,25 @@ func NewTable(network string) *Table {
 	return t
 }
 
-// ByUID returns the workload of that uid, or nil.
+// ByUID returns the workload with the given UID, or nil if there is none.
 func (t *Table) ByUID(uid string) *Workload {
 	w, _ := t.byUID.get(uid)
 	return w
 }
 
-// ByAddr returns the workload that has the address, or nil if none does, or if it cannot be told which:
-//
-//   - of workloads in several networks, those of the proxy's own network count, if there are any;
-//   - a workload with an address of its own goes before those that use their node's (HOST_NETWORK); if there are several, a pod goes before a
-//     WorkloadEntry or an endpoint of a ServiceEntry, which somebody has written, and of several pods the one that came last: the address of a pod that is gone may be given to a new one before its removal arrives;
-//   - of several workloads on one node's address, none is returned.
+// ByAddr returns the workload that has the address addr. It returns nil if
+// there is none or the address is ambiguous. If several workloads have the
+// address, the following rules apply:
+//   - If any of them are in the proxy's own network, only those are considered.
+//   - A pod is preferred to a manually defined WorkloadEntry or ServiceEntry
+//     endpoint. The exception is a host-network pod that shares its address
+//     with other host-network workloads.
+//   - Otherwise, a workload that has its own address is preferred to workloads
+//     that use their node's address (HOST_NETWORK).
+//   - Among several pods, the most recently added or updated one is preferred,
+//     because a deleted pod's address can be reused before its removal arrives.
+//   - If there are only host-network workloads, and more than one, the address
+//     is ambiguous.
 func (t *Table) ByAddr(addr netip.Addr) *Workload {
 	all, _ := t.byAddr.get(addr.Unmap())
 	if len(all) == 1 {
@@ -70,14 +80,16 @@ func (t *Table) chooseWorkload(all []*Workload) *Workload {
 	return nil
 }
 
-// pod tells whether the workload is a pod, by its uid: CLUSTER//Pod/NAMESPACE/NAME.
+// isPod reports whether w is a Kubernetes pod, which has a UID of the form
+// CLUSTER//Pod/NAMESPACE/NAME.
 func (w *Workload) isPod() bool { return strings.Contains(w.UID, "//Pod/") }
 
-// Len returns the number of workloads.
+// Len returns the number of workloads in the table.
 func (t *Table) Len() int { return t.byUID.len() }
 
-// Apply puts an update of xdsclient.TypeWorkload in force. It rejects workloads that cannot be decoded, or whose uid is not
-// the name of their resource.
+// Apply applies an update of type xdsclient.TypeWorkload to the table. It
+// returns a rejection for each workload that cannot be decoded or whose UID
+// differs from its resource name.
 func (t *Table) Apply(u *xdsclient.Update) []xdsclient.Rejection {
 	var rejected []xdsclient.Rejection
 	changed := make([]*Workload, 0, len(u.Changed))
@@ -96,7 +108,8 @@ func (t *Table) Apply(u *xdsclient.Update) []xdsclient.Rejection {
 	return rejected
 }
 
-// Update adds or replaces workloads, by uid, and removes others.
+// Update adds the workloads in changed, replacing any with the same UID, and
+// then removes the workloads whose UIDs are in removed.
 func (t *Table) Update(changed []*Workload, removed []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -108,7 +121,8 @@ func (t *Table) Update(changed []*Workload, removed []string) {
 		}
 		uids.remove(uid)
 		for _, a := range old.Addresses {
-			// A new slice, since readers may have the old one.
+			// Build a new slice, because readers may still be using the old
+			// one.
 			all, _ := addrs.get(a)
 			rest := make([]*Workload, 0, len(all))
 			for _, w := range all {
@@ -128,13 +142,15 @@ func (t *Table) Update(changed []*Workload, removed []string) {
 		uids.set(w.UID, w)
 		for _, a := range w.Addresses {
 			all, _ := addrs.get(a)
-			addrs.set(a, append(slices.Clip(all), w)) // Clip: append copies
+			addrs.set(a, append(slices.Clip(all), w)) // Clip forces append to copy
 		}
 	}
 	for _, uid := range removed {
 		forget(uid)
 	}
-	// Addresses first: what is found by address can then be found by uid a moment later, and nobody looks the other way round.
+	// Commit the addresses first. A workload that is found by address can be
+	// found by UID a moment later, and no caller looks them up in the opposite
+	// order.
 	addrs.commit()
 	uids.commit()
 }

@@ -90,7 +90,7 @@ func TestTableUpdate(t *testing.T) {
 	if table.Len() != 4 || table.ByAddr(mustAddr("10.0.0.9")) != nil {
 		t.Fatal("first update")
 	}
-	// a moves to another address, b and d go.
+	// Workload a moves to another address, and b and d are removed.
 	table.Update([]*Workload{newWorkload("a", "10.0.0.3")}, []string{"b", "d", "unknown"})
 	for lookup, want := range map[string]*Workload{
 		"10.0.0.1": nil, "10.0.0.2": nil, "10.0.0.3": table.ByUID("a"), "10.0.0.9": table.ByUID("c"),
@@ -132,7 +132,9 @@ func TestTableApply(t *testing.T) {
 	}
 }
 
-// TestTableConcurrent reads while workloads come and go; the race detector looks on. A reader must always find the one that stays.
+// TestTableReadsDuringUpdates verifies that readers always find an unchanged
+// workload while other workloads are added and removed. It is meant to run
+// under the race detector.
 func TestTableReadsDuringUpdates(t *testing.T) {
 	table := NewTable("")
 	table.Update([]*Workload{newWorkload("stays", "10.255.0.1")}, nil)
@@ -177,7 +179,7 @@ func BenchmarkByAddr(b *testing.B) {
 	}
 }
 
-// BenchmarkUpdate changes one workload of 100,000.
+// BenchmarkUpdate measures changing one workload in a table of 100,000.
 func BenchmarkUpdate(b *testing.B) {
 	table := NewTable("")
 	var all []*Workload

@@ -2,7 +2,7 @@ package wds
 
 import "net/netip"
 
-// Type is the kind of the controller that owns a workload.
+// Type is the kind of controller that owns a workload.
 type Type int32
 
 // The values of istio.workload.WorkloadType.
@@ -13,7 +13,8 @@ const (
 	Job        Type = 3
 )
 
-// String returns the name that Istio's telemetry uses: deployment, cronjob, pod or job; unknown for any other value.
+// String returns the name that Istio's telemetry uses for t: "deployment",
+// "cronjob", "pod" or "job". It returns "unknown" for any other value.
 func (t Type) String() string {
 	switch t {
 	case Deployment:
@@ -28,22 +29,28 @@ func (t Type) String() string {
 	return "unknown"
 }
 
-// A Workload is one pod, VM or external endpoint. It is immutable; its strings share one allocation.
+// A Workload describes one pod, VM or external endpoint. It is immutable, and
+// its strings share one allocation.
 type Workload struct {
-	UID       string // <cluster>/<group>/<kind>/<namespace>/<name>; the key
+	// UID is the workload's unique key, in the form
+	// <cluster>/<group>/<kind>/<namespace>/<name>.
+	UID       string
 	Name      string
-	Namespace string // "default" if elided
+	Namespace string // "default" if istiod omits it
 
-	TrustDomain    string // "cluster.local" if elided
-	ServiceAccount string // "default" if elided
+	TrustDomain    string // "cluster.local" if istiod omits it
+	ServiceAccount string // "default" if istiod omits it
 
-	// Addresses are the workload's own; IPv4 ones are never in IPv6 form.
+	// Addresses holds the workload's IP addresses. IPv4 addresses are never in
+	// IPv4-mapped IPv6 form.
 	Addresses []netip.Addr
 	Network   string
 	ClusterID string
 	Node      string
 
-	WorkloadName      string // of the owner: a Deployment's name, not the ReplicaSet's
+	// WorkloadName is the name of the owning controller, for example the
+	// Deployment instead of the ReplicaSet.
+	WorkloadName      string
 	WorkloadType      Type
 	CanonicalName     string
 	CanonicalRevision string
@@ -51,11 +58,13 @@ type Workload struct {
 	Region, Zone, Subzone string
 
 	Healthy bool
-	// HostNetwork says that Addresses are the node's, shared with others, so that an address does not tell which workload it is.
+	// HostNetwork reports whether Addresses are those of the node. Such an
+	// address may be shared with other workloads, so it does not identify this
+	// one.
 	HostNetwork bool
 }
 
-// Identity returns the SPIFFE ID under which the workload authenticates.
+// Identity returns the workload's SPIFFE ID.
 func (w *Workload) Identity() string {
 	return "spiffe://" + w.TrustDomain + "/ns/" + w.Namespace + "/sa/" + w.ServiceAccount
 }

@@ -1,5 +1,6 @@
-// Package guard is what the guards of HTTP and gRPC servers have in common: who the client is, what its token says, and the verdict with its
-// reason for logs.
+// Package guard contains the code that httpauthz and grpcauthz share. It
+// determines the client's identity and address, converts token claims, and
+// evaluates policies to produce a decision with a reason for logs.
 package guard
 
 import (
@@ -15,18 +16,23 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/reasontext"
 )
 
-// Refused is what the client is told, in Envoy's words. Why is for logs.
+// DeniedMessage is the message that a denied client receives. It is the same as
+// Envoy's. The reason for the denial is only logged.
 const DeniedMessage = "RBAC: access denied"
 
-// Verdict is what came of a request.
+// A Decision is the result of evaluating the policies for a request, in the
+// form needed for logging.
 type Decision struct {
 	Allowed bool
-	// Reason is a sentence for logs. "" if allowed.
+	// Reason is a sentence that explains a denial, for use in logs. It is empty
+	// if the request is allowed and DryRun is false.
 	Reason string
-	// Policy is <namespace>/<name> of the policy that refuses; "" if none matched, or none was asked.
+	// Policy is the <namespace>/<name> of the policy that denied the request.
+	// It is empty if no policy matched or none was evaluated.
 	Policy string
-	// DryRun is true if the request is allowed, but would be denied if the dry-run
-	// policies were enforced. Reason and Policy then describe that denial.
+	// DryRun is true if the request is allowed, but would be denied if the
+	// dry-run policies were enforced. Reason and Policy then describe that
+	// denial.
 	DryRun bool
 }
 
@@ -38,11 +44,16 @@ func (v *Decision) Message() string {
 	return "request denied"
 }
 
-// clauses bounds how much of the policies is read to find a reason. It takes some ten microseconds: clients that are refused all the time must not keep the
-// server busy. The waypoint's log has the same bound.
+// maxExplainedClauses limits the number of clauses that are examined to explain
+// a denial. That many take about ten microseconds, so clients that are denied
+// repeatedly cannot keep the server busy. The waypoint's denial log uses the
+// same limit.
 const maxExplainedClauses = 1000
 
-// Decide asks the policies about every reading of a request. It passes if each reading does.
+// Decide evaluates chain for each of requests, which are the possible
+// interpretations of one client request. The client request is allowed only if
+// all of them are. Decide denies the request if chain has no policies or if a
+// CUSTOM policy matches.
 func Decide(chain authz.Chain, requests ...*authz.Request) Decision {
 	if !hasPolicies(chain) {
 		return Decision{Reason: "no policies are loaded for this server, so all requests are denied"}
@@ -68,7 +79,8 @@ func Decide(chain authz.Chain, requests ...*authz.Request) Decision {
 	return decideDryRun(chain, requests)
 }
 
-// decideDryRun returns the verdict for a request that the enforced policies allow.
+// decideDryRun evaluates the dry-run policies for a request that the enforced
+// policies allow, and returns the final decision.
 func decideDryRun(chain authz.Chain, requests []*authz.Request) Decision {
 	if !slices.ContainsFunc(chain, func(s authz.Stage) bool { return s.Shadow != nil && s.Provider == "" }) {
 		return Decision{Allowed: true}
@@ -88,12 +100,15 @@ func decideDryRun(chain authz.Chain, requests []*authz.Request) Decision {
 	return Decision{Allowed: true}
 }
 
-// enforces tells a chain that has policies from one that was never filled.
+// hasPolicies reports whether any stage of chain has a policy set. It returns
+// false for a chain that was never loaded.
 func hasPolicies(chain authz.Chain) bool {
 	return slices.ContainsFunc(chain, func(s authz.Stage) bool { return s.Enforced != nil || s.Shadow != nil })
 }
 
-// Identity is the SPIFFE identity in the certificate that a TLS client has shown, and that was verified. "" if there is none.
+// VerifiedIdentity returns the SPIFFE ID in the verified certificate of a TLS
+// client, or "" if there is none. It returns an error if the certificate has
+// several SPIFFE IDs or an invalid one.
 func VerifiedIdentity(state *tls.ConnectionState) (string, error) {
 	if state == nil || len(state.VerifiedChains) == 0 || len(state.VerifiedChains[0]) == 0 {
 		return "", nil
@@ -113,12 +128,15 @@ func VerifiedIdentity(state *tls.ConnectionState) (string, error) {
 	return "", fmt.Errorf("the client's certificate has %d SPIFFE IDs, expected one", len(found))
 }
 
-// Unverified tells that a client has shown a certificate that crypto/tls did not verify.
+// HasUnverifiedCert reports whether the client presented a certificate that
+// crypto/tls did not verify.
 func HasUnverifiedCert(state *tls.ConnectionState) bool {
 	return state != nil && len(state.PeerCertificates) > 0 && len(state.VerifiedChains) == 0
 }
 
-// Valid wants a SPIFFE ID: a trust domain and a path, without anything that has a second reading (SPIFFE-ID, section 2).
+// ValidateSPIFFEID returns an error unless identity is a SPIFFE ID: a trust
+// domain and a path, without anything that could be interpreted in two ways
+// (SPIFFE-ID specification, section 2).
 func ValidateSPIFFEID(identity string) error {
 	u, err := url.Parse(identity)
 	if err != nil || u.Scheme != "spiffe" || u.Host == "" || u.User != nil || u.Port() != "" ||
@@ -130,15 +148,16 @@ func ValidateSPIFFEID(identity string) error {
 	return nil
 }
 
-// Peer is filter state with the client's identity.
+// PeerState is an [authz.FilterState] that contains only the client's identity.
 type PeerState string
 
-// FilterState implements authz.FilterState.
+// FilterState implements [authz.FilterState].
 func (p PeerState) FilterState(key string) (string, bool) {
 	return string(p), key == authz.PeerPrincipal
 }
 
-// SetPeer says who the client is: an identity, or "" for one that has none.
+// SetPeer sets the client's identity in r. An empty identity marks the client
+// as unknown.
 func SetPeer(r *authz.Request, identity string) {
 	if identity == "" {
 		r.PeerUnknown = true
@@ -147,10 +166,11 @@ func SetPeer(r *authz.Request, identity string) {
 	r.FilterState = PeerState(identity)
 }
 
-// Claims returns the metadata for a verified token's claims, or nil for no token.
+// ClaimsMetadata returns the metadata for the claims of a verified token. It
+// returns nil if claims is nil, which means that there is no token.
 func ClaimsMetadata(claims map[string]any) (authz.Metadata, error) {
 	if claims == nil {
-		return nil, nil //nolint:nilnil // A missing token is not an error.
+		return nil, nil //nolint:nilnil // a missing token is not an error
 	}
 	var r authz.Request
 	if err := r.SetClaims(claims); err != nil {
@@ -159,11 +179,15 @@ func ClaimsMetadata(claims map[string]any) (authz.Metadata, error) {
 	return r.Metadata, nil
 }
 
-// ErrAddress says that a forwarding header holds something else than addresses.
+// ErrInvalidForwardedFor is returned by [ClientAddress] if x-forwarded-for
+// contains a value that is not an IP address.
 var ErrInvalidForwardedFor = errors.New("x-forwarded-for contains a value that is not an IP address")
 
-// Client finds the client's address. Peer is who has connected, and lines are x-forwarded-for. Only what trusted proxies wrote counts, from the
-// end on: the first address from there that is not one of theirs.
+// ClientAddress returns the address of the original client. The argument peer
+// is the remote address of the connection, and lines are the values of
+// x-forwarded-for. Only entries written by trusted proxies are used: starting
+// at peer and reading the header from the end, the result is the first address
+// that is not trusted.
 func ClientAddress(peer netip.Addr, lines []string, trusted func(netip.Addr) bool) (client netip.Addr, err error) {
 	client = peer
 	entries := strings.Split(strings.Join(lines, ","), ",")
@@ -179,10 +203,13 @@ func ClientAddress(peer netip.Addr, lines []string, trusted func(netip.Addr) boo
 	return client, nil
 }
 
-// address reads an entry of x-forwarded-for, which some proxies write with a port.
+// parseForwardedAddress parses one entry of x-forwarded-for. Some proxies
+// include a port, which is dropped.
 func parseForwardedAddress(text string) (netip.Addr, error) {
 	if a, err := netip.ParseAddr(strings.Trim(text, "[]")); err == nil {
-		return a, nil // ::ffff:10.0.0.1 stays as it is: package authz knows both readings
+		// Leave an address such as ::ffff:10.0.0.1 in IPv6 form, because
+		// package authz handles both interpretations.
+		return a, nil
 	}
 	a, err := netip.ParseAddrPort(text)
 	if err != nil {

@@ -1,4 +1,6 @@
-// Package outside builds and runs the programs of docs/guides/enforce-policies-in-go.md, as their readers would: in a module of their own.
+// Package outside tests the example programs in
+// docs/guides/enforce-policies-in-go.md. It builds and runs them in a separate
+// module, as a reader of the guide would.
 package outside
 
 import (
@@ -22,10 +24,12 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// named is a block of Markdown with a file name after its language.
+// namedCodeBlock matches a Markdown code block that has a file name after its
+// language.
 var namedCodeBlock = regexp.MustCompile("(?ms)^```[a-z]+ (\\S+)$\n(.*?)^```$")
 
-// module writes the files of the document into a new module, which takes ours from this folder.
+// createGuideModule writes the files in the guide to a new module that depends
+// on this checkout, and returns the module's directory.
 func createGuideModule(t *testing.T) string {
 	t.Helper()
 	root, err := filepath.Abs("../../..")
@@ -40,7 +44,8 @@ func createGuideModule(t *testing.T) string {
 		return string(text)
 	}
 	dir := t.TempDir()
-	// In a workspace our module has no version, as in its own folder: so what is compiled there serves here.
+	// In a workspace, this module has no version, just as in its own directory,
+	// so cached build results can be reused.
 	language := regexp.MustCompile(`(?m)^go .*\n`).FindString(read("go.mod"))
 	writeFile(t, dir, "go.mod", "module example.com/reader\n"+language)
 	writeFile(t, dir, "go.work", fmt.Sprintf("%suse .\nuse %q\n", language, root))
@@ -75,7 +80,9 @@ func runCommand(t *testing.T, dir string, args ...string) string {
 	return string(out)
 }
 
-// freeAddress returns an address that nobody listens on. Its port is below those that the system hands out, so a test beside this one does not get it meanwhile.
+// freeAddress returns an unused local address. Its port is below the ephemeral
+// range, so that the system does not assign it to a concurrent test in the
+// meantime.
 func freeAddress(t *testing.T) string {
 	t.Helper()
 	for range 100 {
@@ -89,7 +96,8 @@ func freeAddress(t *testing.T) string {
 	return ""
 }
 
-// start runs a server until the test ends, and returns its address.
+// startServer runs the named server program until the test ends, and returns
+// its address.
 func startServer(t *testing.T, dir, program string) string {
 	t.Helper()
 	address := freeAddress(t)
@@ -195,7 +203,8 @@ func TestGuidePrograms(t *testing.T) {
 	})
 }
 
-// Who imports authz gets neither gRPC nor net/http with it, and who guards HTTP no gRPC.
+// TestNoUnwantedDependencies verifies that authz and policyfile depend on
+// neither gRPC nor net/http, and that httpauthz does not depend on gRPC.
 func TestNoUnwantedDependencies(t *testing.T) {
 	for pkg, without := range map[string][]string{
 		"authz": {"google.golang.org/grpc", "net/http"}, "authz/policyfile": {"google.golang.org/grpc", "net/http"},

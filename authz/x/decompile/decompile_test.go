@@ -21,7 +21,9 @@ var testTarget = istio.Target{
 	Objects: []istio.Object{{Kind: "Service", Namespace: "default", Name: "helloworld"}},
 }
 
-// fixtures of package istio, of which each is compared with istiod's own output elsewhere.
+// loadIstioFixtures returns the policies in the fixtures of package istio,
+// keyed by file. Other tests compare each of these fixtures with istiod's own
+// output.
 func loadIstioFixtures(t *testing.T) map[string][]istio.Policy {
 	t.Helper()
 	files, err := filepath.Glob("../../istio/testdata/*.txt")
@@ -39,7 +41,7 @@ func loadIstioFixtures(t *testing.T) map[string][]istio.Policy {
 			continue
 		}
 		text, _, _ := strings.Cut(rest, "\n-- ")
-		// The kind is left out in those files.
+		// The fixtures omit apiVersion and kind.
 		var sources []manifest.Source
 		for _, doc := range strings.Split(text, "\n---\n") {
 			if !strings.Contains(doc, "kind: RequestAuthentication") {
@@ -51,15 +53,16 @@ func loadIstioFixtures(t *testing.T) map[string][]istio.Policy {
 		}
 		set, err := manifest.Read(sources, manifest.Options{})
 		if err != nil {
-			continue // a fixture of what is refused
+			continue // a fixture of invalid input
 		}
 		out[filepath.Base(file)] = set.IstioPolicies()
 	}
 	return out
 }
 
-// What istiod makes of a policy comes back as a policy, of which the same is made again (Policies checks that). So does every
-// one of the fixtures, on HTTP and on TCP chains.
+// TestDecompileRoundTrip verifies that the RBAC of every fixture, on both HTTP
+// and TCP chains, is recovered as a policy. Policies itself checks that the
+// policy compiles to the same RBAC.
 func TestDecompileRoundTrip(t *testing.T) {
 	policies := 0
 	for name, list := range loadIstioFixtures(t) {
@@ -68,7 +71,7 @@ func TestDecompileRoundTrip(t *testing.T) {
 			tgt.TCP = tcp
 			rules, err := istio.Compile(list, tgt)
 			if err != nil {
-				continue // a fixture of what is refused
+				continue // a fixture of invalid input
 			}
 			var filters []decompile.Filter
 			want := 0
@@ -111,7 +114,8 @@ func formatRBAC(rules map[string]*rbacv3.Policy) string {
 	return string(raw)
 }
 
-// RBAC of another shape is never made a policy of.
+// TestForeignRBACIsNotDecompiled verifies that RBAC which istiod would not
+// generate is reported as a problem and yields no rules.
 func TestForeignRBACIsNotDecompiled(t *testing.T) {
 	for name, text := range map[string]string{
 		"a name of its own":    `{"rules": {"policies": {"mine": {"permissions": [{"any": true}], "principals": [{"any": true}]}}}}`,

@@ -1,15 +1,19 @@
-// Package reverse reads AuthorizationPolicy objects out of the RBAC filters that istiod made of them.
+// Package decompile recovers AuthorizationPolicy objects from the RBAC filters
+// that istiod generated from them.
 //
-//	found := reverse.Policies(filters)
-//	for _, p := range found { … p.Spec, or p.Problem and p.Rules … }
+//	for _, p := range decompile.Policies(filters) {
+//		// Use p.Spec, or report p.Problem and p.RBAC.
+//	}
 //
-// Nothing is guessed about rules: what comes out was converted once more by package istio, and is the same RBAC as what went in.
-// A policy of which a rule has another shape than istiod's comes out with a Problem, and with its RBAC rules to look at.
+// The package never guesses at rules. Each recovered policy is compiled again
+// with package istio and must produce the same RBAC as the input. If a rule
+// does not have the structure that istiod generates, its policy is returned
+// with a Problem and with the original RBAC rules for inspection.
 //
-// What RBAC does not tell is what the policy was attached to: targetRefs are the caller's to add. Nor does it tell two ways of
-// writing the same apart, such as ports of an operation and a condition on destination.port; the shorter one is taken.
+// RBAC does not record the targets of a policy, so the caller must add
+// targetRefs. It also does not distinguish equivalent ways of writing a rule,
+// such as the ports of an operation and a condition on destination.port. The
+// shorter form is chosen.
 //
-// This package is under x/: its API may change in any release.
-//
-// It is part of the command line's inside, which may change with any release: see docs/reference/compatibility.md.
+// The API of this package may change in any release.
 package decompile

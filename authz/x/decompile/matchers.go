@@ -15,11 +15,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// values says what one matcher asks for: by the key of the condition that it could be, the value in Istio's notation. There is
-// more than one where istiod makes the same of different things.
+// A valueByKey lists the possible origins of one RBAC matcher. It maps a
+// condition key to the value, in policy notation, that would produce the
+// matcher. There are several entries if istiod generates the same matcher for
+// different fields.
 type valueByKey map[string]string
 
-// Keys that are not keys of conditions: they stand in operations and sources alone.
+// These constants hold the keys of the operation fields and other fixed strings
+// in istiod's output. The keys for hosts, methods and paths are not valid
+// condition keys.
 const (
 	keyHost      = "hosts"
 	keyMethod    = "methods"
@@ -30,7 +34,8 @@ const (
 	spiffePrefix = "spiffe://"
 )
 
-// notation writes a string matcher as policies do. ok is false for one that they cannot express.
+// stringMatcherPattern returns m in the pattern notation of policies. It
+// returns false if policies cannot express m.
 func stringMatcherPattern(m *matcherv3.StringMatcher) (string, bool) {
 	switch p := m.GetMatchPattern().(type) {
 	case *matcherv3.StringMatcher_Exact:
@@ -112,7 +117,8 @@ func permissionValues(p *rbacv3.Permission) valueByKey {
 	return nil
 }
 
-// filterValue is one value; several are one or_match, which listOf takes apart.
+// metadataValuePattern returns a single metadata value matcher in policy
+// notation. Several values form an or_match, which parsePermission splits.
 func metadataValuePattern(v *matcherv3.ValueMatcher) (string, bool) {
 	if l := v.GetListMatch(); l != nil {
 		value, ok := stringMatcherPattern(l.GetOneOf().GetStringMatch())
@@ -158,8 +164,10 @@ func principalValues(p *rbacv3.Principal) valueByKey {
 	return nil
 }
 
-// identityValues reads what istiod makes of principals, namespaces, service accounts and trust domains. Whether a name was
-// quoted depends on istiod's version; the quoting is undone, and the check at the end tells if that was right.
+// identityValues decodes the matchers that istiod generates for principals,
+// namespaces, service accounts and trust domains. Whether names are
+// regexp-quoted depends on the istiod version. The quoting is always removed,
+// and the final round-trip check confirms the result.
 func identityValues(m *matcherv3.StringMatcher) valueByKey {
 	plain := func(s string) string {
 		return escapedCharPattern.ReplaceAllString(strings.ReplaceAll(s, ".*", "*"), "$1")
@@ -202,7 +210,8 @@ func identityValues(m *matcherv3.StringMatcher) valueByKey {
 	return nil
 }
 
-// requestPrincipal reads issuer and subject.
+// requestPrincipalValues decodes a request principal from its issuer and
+// subject matchers.
 func requestPrincipalValues(ids []*rbacv3.Principal) valueByKey {
 	if len(ids) != 2 {
 		return nil
@@ -231,13 +240,14 @@ func requestPrincipalValues(ids []*rbacv3.Principal) valueByKey {
 	return valueByKey{key: iss + "/" + sub}
 }
 
-// claimValues reads a condition on a claim: all of its values are in one matcher.
+// claimValues decodes a condition on a JWT claim, for which istiod puts all
+// values in one matcher. It returns an empty key if m is not such a condition.
 func claimValues(m *matcherv3.MetadataMatcher) (key string, list []string) {
 	path := metadataPath(m)
 	if m.GetFilter() != jwtFilter || m.GetInvert() || len(path) < 2 {
 		return "", nil
 	}
-	both := m.GetValue().GetOrMatch().GetValueMatchers() // an element of a list, or a string
+	both := m.GetValue().GetOrMatch().GetValueMatchers() // matches a list element or a string
 	if len(both) != 2 {
 		return "", nil
 	}

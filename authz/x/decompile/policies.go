@@ -16,28 +16,33 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// Filter is the two rule sets of an RBAC filter.
+// A Filter holds the enforced and shadow rule sets of an RBAC filter.
 type Filter struct {
 	Rules, Shadow *rbacv3.RBAC
-	// Custom is true for the filter before an ext_authz filter, whose shadow rules are policies of action CUSTOM.
+	// Custom is true for the filter that precedes an ext_authz filter. Its
+	// shadow rules are policies with action CUSTOM.
 	Custom bool
 	// TCP is true for a network filter.
 	TCP bool
 }
 
-// Policy is an AuthorizationPolicy as far as RBAC tells: without what it is attached to.
+// A Policy is an AuthorizationPolicy recovered from RBAC rules. It has no
+// selector or targetRefs, because RBAC does not record them.
 type Policy struct {
 	istio.Policy
-	// Problem says why Spec has no rules; "" when converting Spec gives the same RBAC.
+	// Problem explains why the rules could not be recovered, in which case Spec
+	// has none. It is empty if compiling Spec produces the same RBAC.
 	Problem string
-	// RBAC are the rules that it came from, by name.
+	// RBAC holds the original RBAC rules of the policy, keyed by name.
 	RBAC map[string]*rbacv3.Policy
-	// TCP is true when it came from a network filter, from which HTTP attributes are gone.
+	// TCP is true if the policy was recovered from a network filter, which
+	// omits HTTP attributes.
 	TCP bool
 }
 
-// Policies reads the policies of a chain's filters, by action and name. Rules of which the name is not one of istiod's come as
-// policies without a namespace.
+// Policies recovers the policies from the filters of one chain, ordered by
+// filter and name. RBAC rules whose names do not follow istiod's scheme are
+// returned as policies without a namespace.
 func Policies(filters []Filter) []Policy {
 	var out []Policy
 	for _, f := range filters {
@@ -47,7 +52,8 @@ func Policies(filters []Filter) []Policy {
 	return out
 }
 
-// set reads one rule set.
+// decompileRuleSet recovers the policies from rbac, which is the enforced or
+// the shadow rule set of f.
 func decompileRuleSet(f Filter, rbac *rbacv3.RBAC, shadow bool) []Policy {
 	byName := map[string]*Policy{}
 	for _, name := range slices.Sorted(maps.Keys(rbac.GetPolicies())) {
@@ -107,7 +113,8 @@ func policyAction(a rbacv3.RBAC_Action) securityv1beta1.AuthorizationPolicy_Acti
 	return securityv1beta1.AuthorizationPolicy_ALLOW
 }
 
-// read fills in the rules and checks them. It returns what is wrong.
+// recoverRules fills in p.Spec.Rules from p.RBAC and verifies the result. It
+// returns a description of the problem, or "" on success.
 func (p *Policy) recoverRules() string {
 	rules := map[int]*rbacv3.Policy{}
 	for name, r := range p.RBAC {
@@ -131,13 +138,16 @@ func (p *Policy) recoverRules() string {
 	return p.verifyRoundTrip()
 }
 
-// isNever knows what istiod makes of a policy without rules.
+// isNeverMatchRule reports whether r is the rule that istiod generates for a
+// policy without rules.
 func isNeverMatchRule(r *rbacv3.Policy) bool {
 	return len(r.GetPermissions()) == 1 && r.GetPermissions()[0].GetNotRule().GetAny() && len(r.GetPrincipals()) == 1 &&
 		r.GetPrincipals()[0].GetNotId().GetAny()
 }
 
-// check converts the policy and compares.
+// verifyRoundTrip compiles p as each of the istiodVersions would and compares
+// the result with p.RBAC. It returns "" if any version matches, and a
+// description of the problem otherwise.
 func (p *Policy) verifyRoundTrip() string {
 	problem := ""
 	for _, v := range istiodVersions {
@@ -148,8 +158,9 @@ func (p *Policy) verifyRoundTrip() string {
 	return problem
 }
 
-// versions of istiod that the RBAC may be of: names of providers are in keys, and names are quoted in regular expressions, by
-// some only. The oldest comes last.
+// istiodVersions lists, from newest to oldest, the istiod versions that may
+// have generated the RBAC. They differ in whether rule names include the
+// provider and whether names are quoted in regular expressions.
 var istiodVersions = []istio.Version{istio.Newest, istio.V127, istio.V124}
 
 func (p *Policy) verifyWithVersion(v istio.Version) string {

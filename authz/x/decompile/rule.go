@@ -14,7 +14,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// item is one part of an and: one of several values, or none of them. By key, since it may be written in several ways.
+// A conjunct is one operand of an RBAC "and". It requires an attribute to match
+// one of several values or, if negated, none of them. The values are stored per
+// policy key, because different keys can produce the same RBAC.
 type conjunct struct {
 	valuesByKey map[string][]string
 	negated     bool
@@ -24,7 +26,9 @@ func (i *conjunct) equal(j *conjunct) bool {
 	return i.negated == j.negated && maps.EqualFunc(i.valuesByKey, j.valuesByKey, slices.Equal)
 }
 
-// slots are the fields of an operation or of a source by the key of the condition that asks the same, in istiod's order.
+// operationFieldKeys and sourceFieldKeys list the fields of an operation and of
+// a source in the order in which istiod emits them. Each field is identified by
+// the key of the equivalent condition, if there is one.
 var (
 	operationFieldKeys = []string{keyHost, keyMethod, keyPath, keyPort}
 	sourceFieldKeys    = []string{
@@ -33,7 +37,8 @@ var (
 	}
 )
 
-// rule reads a rule, without knowing yet whether the same RBAC would be made of it.
+// decompileRule converts an RBAC policy to an AuthorizationPolicy rule. The
+// caller must verify that the rule compiles back to the same RBAC.
 func decompileRule(p *rbacv3.Policy) (*securityv1beta1.Rule, error) {
 	var tos, froms [][]conjunct
 	for i, permission := range p.GetPermissions() {
@@ -97,13 +102,14 @@ func parsePermission(p *rbacv3.Permission) (conjunct, bool, error) {
 	if n := p.GetNotRule(); n != nil {
 		p, not = n, true
 	}
-	rules := []*rbacv3.Permission{p} // one for all values stands alone
+	rules := []*rbacv3.Permission{p} // a single matcher may hold all values
 	if or := p.GetOrRules(); or != nil {
 		rules = or.GetRules()
 	}
 	var all []valueByKey
 	for _, part := range rules {
-		if many := part.GetMetadata().GetValue().GetOrMatch(); many != nil && len(rules) == 1 { // of experimental.envoy.filters
+		// An experimental.envoy.filters key.
+		if many := part.GetMetadata().GetValue().GetOrMatch(); many != nil && len(rules) == 1 {
 			m := part.GetMetadata()
 			path := metadataPath(m)
 			for _, v := range many.GetValueMatchers() {
@@ -130,7 +136,7 @@ func parsePrincipal(p *rbacv3.Principal) (conjunct, bool, error) {
 		it, err := parsePeerAddress(m.GetAddressMatch(), not)
 		return it, false, err
 	}
-	ids := []*rbacv3.Principal{p} // one for all values stands alone
+	ids := []*rbacv3.Principal{p} // a single matcher may hold all values
 	if or := p.GetOrIds(); or != nil {
 		ids = or.GetIds()
 	}
@@ -149,8 +155,9 @@ func parsePrincipal(p *rbacv3.Principal) (conjunct, bool, error) {
 	return mergeValues(all, not)
 }
 
-// peerAddressItem reads a test of the tunnel's client, which is one matcher for all ranges: as it is in ALLOW policies, and the
-// opposite of its opposite in others.
+// parsePeerAddress parses a condition on the address of the tunnel's client,
+// which uses one matcher for all ranges. ALLOW policies use the matcher
+// directly, and other policies use the negation of the inverted matcher.
 func parsePeerAddress(m *matcherv3.AddressMatcher, not bool) (conjunct, error) {
 	var all []valueByKey
 	for _, r := range m.GetRanges() {
@@ -161,7 +168,8 @@ func parsePeerAddress(m *matcherv3.AddressMatcher, not bool) (conjunct, error) {
 	return it, err
 }
 
-// common makes an item of values that have a key in common.
+// mergeValues combines the values in all into a conjunct, using the keys that
+// all of them have in common. It returns an error if there is no such key.
 func mergeValues(all []valueByKey, not bool) (conjunct, bool, error) {
 	out := conjunct{map[string][]string{}, not}
 	if len(all) > 0 {
@@ -183,9 +191,11 @@ func mergeValues(all []valueByKey, not bool) (conjunct, bool, error) {
 	return out, false, nil
 }
 
-// place tells what of the alternatives was written in `to` or `from`, and what in `when`: conditions are appended to every
-// alternative. The fewest conditions are taken that leave the rest in the order of the slots. No alternatives are returned
-// for a rule without `to` or `from`.
+// splitFieldsAndConditions determines which conjuncts of the alternatives were
+// written in "to" or "from", and which in "when". istiod appends the conditions
+// to every alternative, so they form a common suffix. The function picks the
+// shortest suffix that leaves the remaining conjuncts in the order of slots.
+// For a rule without "to" or "from", fields is nil.
 func splitFieldsAndConditions(
 	alternatives [][]conjunct, slots []string,
 ) (fields []map[string]conjunct, when []conjunct, err error) {
@@ -220,7 +230,9 @@ func splitFieldsAndConditions(
 	return nil, nil, errors.New("the conditions are not in the order that istiod generates")
 }
 
-// fill puts items into slots, in order. Keys of the result are slots, with "not " before those of what must not be.
+// assignToFields assigns each of items, in order, to one of the field keys in
+// slots. The result is keyed by field, with the prefix "not " for negative
+// fields. It returns false if the items do not fit that order.
 func assignToFields(items []conjunct, slots []string) (map[string]conjunct, bool) {
 	out, at := map[string]conjunct{}, 0
 	for _, it := range items {
@@ -241,7 +253,8 @@ func assignToFields(items []conjunct, slots []string) (map[string]conjunct, bool
 	return out, true
 }
 
-// conditionKey is the key under which an item can be a condition, "" if it cannot.
+// conditionKey returns the key under which the conjunct can be written as a
+// condition, or "" if there is none.
 func conditionKey(it *conjunct) string {
 	for _, key := range slices.Sorted(maps.Keys(it.valuesByKey)) {
 		if key != keyHost && key != keyMethod && key != keyPath {
@@ -251,7 +264,9 @@ func conditionKey(it *conjunct) string {
 	return ""
 }
 
-// appendCondition adds a condition, or to the one before it if that has the same key and lacks this side.
+// appendCondition appends the conjunct to list as a condition. A negated
+// conjunct is merged into the previous condition if that has the same key and
+// no notValues.
 func appendCondition(list []*securityv1beta1.Condition, it *conjunct) []*securityv1beta1.Condition {
 	key := conditionKey(it)
 	if n := len(list); n > 0 && it.negated && list[n-1].Key == key && list[n-1].NotValues == nil {

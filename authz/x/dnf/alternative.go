@@ -1,15 +1,21 @@
-// Package alternative takes AuthorizationPolicies apart. A rule is a choice: any of its from entries, with any of its to
-// entries, under all of its conditions. Each such pair is an [Alternative], and all of its [Test] values have to hold.
+// Package dnf expands the rules of AuthorizationPolicies into disjunctive
+// normal form. A rule matches a request if any of its from entries, any of its
+// to entries and all of its conditions match. Each pair of a from and a to
+// entry therefore forms an [Alternative], which matches if all of its
+// [Constraint] values are satisfied.
 //
-//	for _, a := range alternative.Of(policies) {
-//		fmt.Println(a.Where(), a.Tests)
+//	for _, a := range dnf.Expand(policies) {
+//		fmt.Println(a.Location(), a.Constraints)
 //	}
 //
-// Tests about one attribute of a request, however they are written (principals, namespaces, a condition on
-// source.principal), share a dimension. Dimensions are independent of each other, so that an alternative can match a
-// request if and only if each of its dimensions can: this is what witnesses, coverage and lint rest on.
+// Constraints on the same request attribute share a [Dimension], however they
+// are written. For example, principals, namespaces and a condition on
+// source.principal all constrain the source. Dimensions are independent of each
+// other, so an alternative can match a request if and only if each of its
+// dimensions can be satisfied. Witness generation, coverage and lint rely on
+// this property.
 //
-// It is part of the command line's inside, which may change with any release: see docs/reference/compatibility.md.
+// The API of this package may change in any release.
 package dnf
 
 import (
@@ -23,31 +29,39 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// Alternative is one from and one to entry of a rule with the rule's conditions.
+// An Alternative is the combination of one from entry and one to entry of a
+// rule with all of the rule's conditions.
 type Alternative struct {
-	PolicyIndex        int // index of the policy
-	RuleIndex          int // index into spec.rules
-	FromIndex, ToIndex int // index of the entries; -1 where the rule has none
+	PolicyIndex int // index into the input of Expand
+	RuleIndex   int // index into spec.rules
+	// FromIndex and ToIndex are the indexes of the rule's from and to entries,
+	// or -1 if the rule has no such entries.
+	FromIndex, ToIndex int
 	Constraints        []Constraint
 
 	policy *istio.Policy
-	rule   *securityv1beta1.Rule // of this alternative alone
+	rule   *securityv1beta1.Rule // reduced to this alternative
 }
 
-// Test is what an alternative asks of one attribute: one of Values if there are any, and none of Not.
+// A Constraint restricts one attribute of a request. The attribute must match
+// one of Values, unless Values is empty, and must match none of NotValues.
 type Constraint struct {
-	// Name is the API's: the field of a source or operation in its positive form (principals), or the key of a condition.
+	// Name is the name used in the AuthorizationPolicy API: either the positive
+	// form of a source or operation field, such as "principals", or the key of
+	// a condition.
 	Name string
-	// Dimension is the attribute of a request that the test is about.
+	// Dimension is the request attribute that the constraint restricts.
 	Dimension Dimension
-	// Field and NotField lead to Values and Not in the policy: spec.rules[0].from[0].source.principals.
+	// Field and NotField are the paths of Values and NotValues in the policy,
+	// such as spec.rules[0].from[0].source.principals.
 	Field, NotField   string
 	Values, NotValues []string
-	// HTTP says that a TCP connection does not have the attribute.
+	// HTTPOnly is true if TCP connections do not have the attribute.
 	HTTPOnly bool
 }
 
-// Of takes policies apart, in their order. A policy without rules has no alternative.
+// Expand returns the alternatives of all rules of policies, in order. A policy
+// without rules has no alternatives.
 func Expand(policies []istio.Policy) []Alternative {
 	var out []Alternative
 	for i := range policies {
@@ -80,7 +94,8 @@ func Expand(policies []istio.Policy) []Alternative {
 	return out
 }
 
-// entries are the indexes of a list, or -1 for one that is empty.
+// entryIndexes returns the indexes of a list of length n, or the single index
+// -1 if the list is empty.
 func entryIndexes(n int) []int {
 	if n == 0 {
 		return []int{-1}
@@ -92,20 +107,22 @@ func entryIndexes(n int) []int {
 	return out
 }
 
-// Action of the policy.
+// Action returns the action of the policy that a belongs to.
 func (a *Alternative) Action() securityv1beta1.AuthorizationPolicy_Action {
 	return a.policy.Spec.GetAction()
 }
 
-// Object is the policy.
+// Policy returns the policy that a belongs to.
 func (a *Alternative) Policy() *istio.Policy { return a.policy }
 
-// Where says which part of which policy it is: shop/readers rules[0] from[1] to[0].
+// Location returns the name of a's policy and a's position in it, such as
+// "shop/readers rules[0] from[1] to[0]".
 func (a *Alternative) Location() string {
 	return a.policy.Namespace + "/" + a.policy.Name + " " + a.LocationInPolicy()
 }
 
-// Part is Where without the policy.
+// LocationInPolicy is like [Alternative.Location] but omits the name of the
+// policy.
 func (a *Alternative) LocationInPolicy() string {
 	s := fmt.Sprintf("rules[%d]", a.RuleIndex)
 	if a.FromIndex >= 0 {
@@ -117,7 +134,8 @@ func (a *Alternative) LocationInPolicy() string {
 	return s
 }
 
-// Key is equal for two alternatives with the same action, namespace and tests.
+// Key returns a string that is equal for alternatives with the same action,
+// namespace and constraints.
 func (a *Alternative) Key() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s\x00%s", a.Action(), a.policy.Namespace)
@@ -127,7 +145,8 @@ func (a *Alternative) Key() string {
 	return b.String()
 }
 
-// Dimensions lists what the alternative asks about, once each.
+// Dimensions returns the request attributes that a constrains, without
+// duplicates.
 func (a *Alternative) Dimensions() []Dimension {
 	var out []Dimension
 	for _, t := range a.Constraints {
@@ -138,18 +157,21 @@ func (a *Alternative) Dimensions() []Dimension {
 	return out
 }
 
-// Matcher tells whether requests match. It is immutable.
+// A Matcher is a compiled rule that requests can be matched against. It is
+// immutable.
 type Matcher struct{ set *authz.PolicySet }
 
-// Match reports whether a request matches.
+// Match reports whether r matches the compiled rule.
 func (m Matcher) Match(r *authz.Request) bool { return m.set.Decide(r).Policy != "" }
 
-// Matcher compiles the alternative alone, as its policy's action reads attributes that are not certain.
+// Matcher compiles a by itself for the target t. The matcher treats uncertain
+// request attributes in the same way as the action of a's policy does.
 func (a *Alternative) Matcher(t istio.Target) (Matcher, error) {
 	return compileRule(a.policy.Namespace, a.rule, a.Action(), t)
 }
 
-// matcher compiles a rule as the only one of a policy that applies to the target. Every action but ALLOW matches as DENY does.
+// compileRule compiles rule as the only rule of a policy that applies to t. All
+// actions other than ALLOW match in the same way as DENY.
 func compileRule(
 	namespace string, rule *securityv1beta1.Rule, action securityv1beta1.AuthorizationPolicy_Action, t istio.Target,
 ) (Matcher, error) {
@@ -166,7 +188,9 @@ func compileRule(
 		return Matcher{}, err
 	}
 	chain, err := rules.Chain()
-	if err != nil || len(chain) == 0 { // on a TCP port nothing is left of an ALLOW rule with HTTP attributes
+	// On a TCP port, an ALLOW rule with HTTP attributes is dropped entirely, so
+	// the chain can be empty.
+	if err != nil || len(chain) == 0 {
 		return Matcher{}, err
 	}
 	return Matcher{chain[0].Enforced}, nil

@@ -12,7 +12,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// A rule with two from and one to entries is two alternatives, each with the conditions of the rule.
+// A rule with two from entries and one to entry expands into two alternatives.
+// Each of them has the conditions of the rule.
 func ExampleOf() {
 	policies := []istio.Policy{{Namespace: "shop", Name: "readers", Spec: &securityv1beta1.AuthorizationPolicy{
 		Rules: []*securityv1beta1.Rule{{
@@ -42,7 +43,8 @@ func ExampleOf() {
 	//   header x-team: [a], not [] (spec.rules[0].when[0].values)
 }
 
-// Whichever way an attribute is written, it is one dimension.
+// TestDimensionOfConditionKeys verifies that all ways of referring to an
+// attribute map to the same dimension.
 func TestDimensionOfConditionKeys(t *testing.T) {
 	for key, want := range map[string]string{
 		"source.principal": "source", "source.namespace": "source", "source.serviceAccount": "source",
@@ -63,7 +65,9 @@ func TestDimensionOfConditionKeys(t *testing.T) {
 	}
 }
 
-// A matcher reads what is uncertain as its policy does: a client without a known address matches a DENY of addresses, and no ALLOW.
+// TestUnknownAddressMatchesOnlyDeny verifies that a matcher treats an uncertain
+// attribute as its policy does: a client with an unknown address matches
+// ipBlocks in a DENY policy but not in an ALLOW policy.
 func TestUnknownAddressMatchesOnlyDeny(t *testing.T) {
 	spec := &securityv1beta1.AuthorizationPolicy{Rules: []*securityv1beta1.Rule{{
 		From: []*securityv1beta1.Rule_From{{Source: &securityv1beta1.Source{IpBlocks: []string{"10.0.0.0/8"}}}},

@@ -11,21 +11,28 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// Dimension is an attribute of a request that tests can be about. Kind says which, Name which one of several.
+// A Dimension is a request attribute that a [Constraint] can restrict. Kind is
+// the type of attribute. Name distinguishes attributes of the same kind, such
+// as different headers.
 type Dimension struct {
 	Kind Kind
-	Name string // of the header (in lower case), of the claim (nested ones as a][b), or filter[key]; else ""
+	// Name is the header name in lower case, the claim name (a][b for a nested
+	// claim), or filter[key] for metadata. It is empty for kinds that have only
+	// one attribute.
+	Name string
 }
 
-// Kind of a dimension.
+// A Kind is the type of request attribute that a [Dimension] refers to.
 type Kind string
 
-// The kinds of attributes, in the words of reports.
+// The kinds of request attributes. The values appear in reports.
 const (
-	Source        Kind = "source" // the client's identity: trust domain, namespace, service account
+	// Source is the client's identity: its trust domain, namespace and service
+	// account.
+	Source        Kind = "source"
 	SourceIP      Kind = "source IP"
 	RemoteIP      Kind = "remote IP"
-	Token         Kind = "token" // issuer and subject of the JSON web token
+	Token         Kind = "token" // issuer and subject of the JWT
 	Claim         Kind = "claim"
 	Method        Kind = "method"
 	Host          Kind = "host"
@@ -35,7 +42,7 @@ const (
 	DestinationIP Kind = "destination IP"
 	ServerName    Kind = "server name"
 	Metadata      Kind = "metadata"
-	Unknown       Kind = "unknown" // a condition on what is not an attribute
+	Unknown       Kind = "unknown" // an unrecognized condition key
 )
 
 func (d Dimension) String() string {
@@ -45,7 +52,8 @@ func (d Dimension) String() string {
 	return string(d.Kind) + " " + strings.ReplaceAll(d.Name, "][", ".")
 }
 
-// pairs of the positive and the negative field of a source and of an operation.
+// sourceFields and operationFields list the positive and negative fields of a
+// rule's source and operation.
 var (
 	sourceFields = []fieldPair{
 		{"principals", "notPrincipals", Source}, {"requestPrincipals", "notRequestPrincipals", Token},
@@ -64,17 +72,20 @@ type fieldPair struct {
 	kind          Kind
 }
 
-// SourceTests are the tests of one source that stands at a field.
+// SourceConstraints returns the constraints of the source s, whose field path
+// in the policy is at.
 func SourceConstraints(at string, s *securityv1beta1.Source) []Constraint {
 	return fieldConstraints(at, s.ProtoReflect(), sourceFields)
 }
 
-// OperationTests are the tests of one operation that stands at a field.
+// OperationConstraints returns the constraints of the operation o, whose field
+// path in the policy is at.
 func OperationConstraints(at string, o *securityv1beta1.Operation) []Constraint {
 	return fieldConstraints(at, o.ProtoReflect(), operationFields)
 }
 
-// ConditionTests are the tests of the conditions of the rule that stands at a field.
+// ConditionConstraints returns a constraint for each condition in when. The
+// parameter at is the field path of the rule that contains the conditions.
 func ConditionConstraints(at string, when []*securityv1beta1.Condition) []Constraint {
 	var out []Constraint
 	for i, c := range when {
@@ -112,7 +123,7 @@ func stringListField(m protoreflect.Message, field string) []string {
 	return out
 }
 
-// HTTP reports whether only HTTP requests have the attribute.
+// IsHTTPOnly reports whether only HTTP requests have the attribute d.
 func (d Dimension) IsHTTPOnly() bool {
 	switch d.Kind {
 	case Token, Claim, Method, Host, Path, Header:
@@ -121,7 +132,7 @@ func (d Dimension) IsHTTPOnly() bool {
 	return false
 }
 
-// DimensionOf says which attribute a condition's key is about.
+// DimensionOf returns the request attribute that the condition key refers to.
 func DimensionOf(key string) Dimension {
 	name, sub, _ := strings.Cut(key, "[")
 	sub = strings.TrimSuffix(sub, "]")
@@ -165,7 +176,9 @@ func DimensionOf(key string) Dimension {
 	return Dimension{Unknown, key}
 }
 
-// Compile compiles tests, all of which have to hold, as they would be in an ALLOW policy of the namespace.
+// Compile returns a matcher for requests that satisfy all of the given
+// constraints. The constraints are interpreted as in an ALLOW policy in
+// namespace.
 func Compile(tests []Constraint, namespace string, t istio.Target) (Matcher, error) {
 	rule := &securityv1beta1.Rule{}
 	source, operation := &securityv1beta1.Source{}, &securityv1beta1.Operation{}

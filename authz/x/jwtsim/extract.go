@@ -10,15 +10,18 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// place is where a rule looks for tokens.
+// A tokenLocation is a header, query parameter or cookie in which a JWT rule
+// looks for a token.
 type tokenLocation struct {
-	kind, name string // "header", "query parameter" or "cookie"
-	prefix     string // of a header's value
+	// kind is "header", "query parameter" or "cookie".
+	kind, name string
+	prefix     string // precedes the token in a header value
 }
 
 func (p tokenLocation) String() string { return fmt.Sprintf("the %s %s", p.kind, p.name) }
 
-// placesOf are those that a rule names, or the usual ones.
+// locationsOf returns the token locations that r specifies, or the default
+// locations if it specifies none.
 func locationsOf(r *securityv1beta1.JWTRule) []tokenLocation {
 	var out []tokenLocation
 	for _, h := range r.GetFromHeaders() {
@@ -36,8 +39,9 @@ func locationsOf(r *securityv1beta1.JWTRule) []tokenLocation {
 	return out
 }
 
-// Carried is the token that a request has in one of the places where the rules look; "" if it has none. The error says that what stands there is no
-// token, for which a request is refused with 401.
+// Extract returns the token that q carries in one of the locations of rules, or
+// "" if there is none. It returns an error if such a location holds something
+// other than a JWT, for which a proxy rejects the request with status 401.
 func Extract(q *query.Query, rules []Rule) (string, error) {
 	for i := range rules {
 		for _, p := range rules[i].locations {
@@ -55,7 +59,9 @@ func Extract(q *query.Query, rules []Rule) (string, error) {
 	return "", nil
 }
 
-// Unread names the header with a token that no rule looks at; "" if there is none.
+// FindUnusedTokenHeader returns the name of the first header of q that appears
+// to contain a JWT, or "" if there is none. It is used to detect a token in a
+// header that no rule reads.
 func FindUnusedTokenHeader(q *query.Query) string {
 	for _, h := range q.Headers {
 		words := strings.Fields(h.Value)
@@ -73,7 +79,8 @@ func (p tokenLocation) find(q *query.Query) (text string, ok bool) {
 			if !strings.EqualFold(h.Name, p.name) {
 				continue
 			}
-			if _, text, ok = strings.Cut(h.Value, p.prefix); ok { // wherever the prefix stands, as in Envoy
+			// As in Envoy, the prefix may appear anywhere in the value.
+			if _, text, ok = strings.Cut(h.Value, p.prefix); ok {
 				return strings.TrimSpace(text), true
 			}
 		}
@@ -97,7 +104,8 @@ func (p tokenLocation) find(q *query.Query) (text string, ok bool) {
 	return "", false
 }
 
-// unescaped decodes %XX where it is right, and leaves a plus as it is.
+// percentDecode decodes the %XX escapes in s, leaving "+" unchanged. It returns
+// s if an escape is malformed.
 func percentDecode(s string) string {
 	if out, err := url.PathUnescape(s); err == nil {
 		return out

@@ -9,7 +9,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/jwtsim"
 )
 
-// FuzzToken: whatever stands in the place of a token's payload is refused with a status, or gives claims; it never does both.
+// FuzzToken verifies that any token payload is either rejected with a status or
+// yields claims, and never both.
 func FuzzToken(f *testing.F) {
 	for _, s := range []string{
 		`{"iss":"a","sub":"b","aud":["c"],"exp":1,"scope":"a b"}`, `{"exp":1e400}`, `{"exp":-1e300,"nbf":"x"}`, `[]`,

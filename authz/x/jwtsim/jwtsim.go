@@ -1,9 +1,8 @@
-// Package token does what a waypoint's JWT filter does with a token, save for the signature: which of the mesh's RequestAuthentications it
-// satisfies, and what policies see of its claims.
+// Package jwtsim simulates a waypoint's JWT filter without verifying
+// signatures. It determines which of the mesh's RequestAuthentications a token
+// satisfies and which claims policies see.
 //
-// It is not stable: everything under authz/x may change from one release to the next.
-//
-// It is part of the command line's inside, which may change with any release: see docs/reference/compatibility.md.
+// The API of this package may change in any release.
 package jwtsim
 
 import (
@@ -25,18 +24,21 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// Token is a JSON web token as it was given: its claims, of which the signature was not verified.
+// A Token holds the claims of a JWT that the user provided. Its signature has
+// not been verified.
 type Token struct {
 	Claims    map[string]any
-	IsEncoded bool  // it came as a token, not as claims
-	DecodeErr error // it cannot be decoded
+	IsEncoded bool  // given as a JWT, not as JSON claims
+	DecodeErr error // set if the JWT cannot be decoded
 }
 
-// Read takes claims as JSON, a token, or the name of a file with either.
+// Read parses text, which is either JSON claims, an encoded JWT, or the name of
+// a file that contains one of these.
 func Read(text string) (*Token, error) {
 	text = strings.TrimSpace(strings.TrimPrefix(strings.TrimSpace(text), "\ufeff"))
 	if bare := strings.Trim(text[len(bearerPrefixPattern.FindString(text)):],
-		`"' `); bearerPrefixPattern.MatchString(text) || looksLikeToken(bare) { // copied with its header, or out of JSON
+		// The token was copied with its header name or with quotes.
+		`"' `); bearerPrefixPattern.MatchString(text) || looksLikeToken(bare) {
 		text = bare
 	}
 	switch {
@@ -65,10 +67,12 @@ func Read(text string) (*Token, error) {
 	return Read(content)
 }
 
-// header is what is often copied with a token: Authorization: Bearer ….
+// bearerPrefixPattern matches the "Authorization: Bearer " prefix that users
+// often copy together with a token.
 var bearerPrefixPattern = regexp.MustCompile(`(?i)^["']?(?:authorization:\s*)?bearer\s+`)
 
-// looksLikeToken wants three parts of base64url; a file's name hardly has that form.
+// looksLikeToken reports whether s has the form of an encoded JWT, with three
+// dot-separated parts. A file name is unlikely to have that form.
 func looksLikeToken(s string) bool {
 	return strings.Count(s, ".") == 2 && strings.HasPrefix(s, "eyJ") && !strings.ContainsAny(s, "/\\ ")
 }
@@ -91,7 +95,7 @@ func decodeToken(s string) (map[string]any, error) {
 	return nil, errors.New("no payload")
 }
 
-// Object decodes one JSON object and nothing after it.
+// DecodeJSONObject decodes text, which must consist of exactly one JSON object.
 func DecodeJSONObject(text string) (map[string]any, error) {
 	d := json.NewDecoder(bytes.NewReader([]byte(text)))
 	var out map[string]any
@@ -104,11 +108,15 @@ func DecodeJSONObject(text string) (map[string]any, error) {
 	return out, nil
 }
 
-// skew is how far a token's times may be off: Envoy's jwt_authn default.
+// maxClockSkew is the tolerance for a token's exp and nbf claims. It is the
+// default of Envoy's jwt_authn filter.
 const maxClockSkew = time.Minute
 
-// Authenticate does what the waypoint's JWT filter does with the only token of a request, save for the signature. Status is the answer's
-// when the token is refused, which it is before any policy is asked; 0 when it goes on. Claims are as policies see them.
+// Authenticate validates a request's only token as the waypoint's JWT filter
+// would, except for the signature. If the token is accepted, it returns the
+// claims as policies see them and status 0. Otherwise it returns the HTTP
+// status and the reason with which the request is rejected before any policy is
+// evaluated.
 func Authenticate(t *Token, rules []Rule, now time.Time) (claims map[string]any, status int, reason string) {
 	if t.DecodeErr != nil {
 		return nil, 401, "the token cannot be decoded: " + t.DecodeErr.Error()
@@ -141,8 +149,9 @@ func Authenticate(t *Token, rules []Rule, now time.Time) (claims map[string]any,
 	return splitSpaceDelimitedClaims(claims, rules), 0, ""
 }
 
-// Missing tells why a request without a token is refused, with 401; "" when it goes on. The JWT filter lets a browser's
-// preflight request pass, which never has a token.
+// MissingTokenReason returns the reason why q, a request without a token, is
+// rejected with status 401. It returns "" if the request may proceed. The JWT
+// filter always admits CORS preflight requests, which never carry a token.
 func MissingTokenReason(q *query.Query, rules []Rule) string {
 	i := slices.IndexFunc(rules, func(r Rule) bool { return r.Required })
 	if i < 0 || q.TCP || isCORSPreflight(q) {
@@ -151,7 +160,7 @@ func MissingTokenReason(q *query.Query, rules []Rule) string {
 	return fmt.Sprintf("the request has no token, but %s requires %s", rules[i].Origin, rules[i].describeToken())
 }
 
-// isPreflight knows a browser's question whether it may send a request from another origin (CORS).
+// isCORSPreflight reports whether q is a browser's CORS preflight request.
 func isCORSPreflight(q *query.Query) bool {
 	has := func(name string) bool {
 		return slices.ContainsFunc(q.Headers, func(h query.Header) bool {
@@ -163,7 +172,7 @@ func isCORSPreflight(q *query.Query) bool {
 
 func unixTime(s float64) time.Time { return time.Unix(int64(s), 0) }
 
-// Show writes a claim for a message.
+// FormatClaim formats the claim value v for use in a message.
 func FormatClaim(v any) string {
 	if v == nil {
 		return "(none)"
@@ -175,22 +184,23 @@ func FormatClaim(v any) string {
 	return string(b)
 }
 
-// Rule is what of a RequestAuthentication's rule matters without its keys.
+// A Rule holds the settings of a RequestAuthentication's JWT rule, other than
+// its keys.
 type Rule struct {
-	Origin               string // for messages
+	Origin               string // names the rule in messages
 	Issuer               string
 	Audiences            []string
-	SpaceDelimitedClaims []string        // claims that are lists with spaces between
-	CopiesClaimToHeader  bool            // a claim is copied to a header
-	Required             bool            // a request without its token is refused
-	locations            []tokenLocation // where the token is looked for
+	SpaceDelimitedClaims []string // claims to split into lists
+	CopiesClaimToHeader  bool
+	Required             bool            // requests without the token are rejected
+	locations            []tokenLocation // where to look for the token
 }
 
 func (r *Rule) isSatisfiedBy(claims map[string]any) bool {
 	return (r.Issuer == "" || r.Issuer == claims["iss"]) && r.acceptsAudience(claims["aud"])
 }
 
-// wanted describes the rule's token.
+// describeToken describes the token that r requires, for use in a message.
 func (r *Rule) describeToken() string {
 	if r.Issuer == "" {
 		return "a token"
@@ -198,7 +208,8 @@ func (r *Rule) describeToken() string {
 	return fmt.Sprintf("a token from issuer %q", r.Issuer)
 }
 
-// RulesFor are those of the RequestAuthentications that apply to the target.
+// RulesFor returns the JWT rules of the RequestAuthentications that apply to
+// target.
 func RulesFor(set *manifest.Set, target *manifest.Target) []Rule {
 	var out []Rule
 	for _, a := range set.AuthenticationsFor(target) {
@@ -215,12 +226,16 @@ func RulesFor(set *manifest.Set, target *manifest.Target) []Rule {
 	return out
 }
 
-// Reads tells whether the waypoint of a target with these rules looks at tokens. An input without any RequestAuthentication does not say.
+// VerifiesTokens reports whether a proxy with the given rules verifies tokens.
+// If set has no RequestAuthentication at all, the input is inconclusive and
+// tokens are assumed to be verified.
 func VerifiesTokens(set *manifest.Set, rules []Rule) bool {
 	return len(rules) > 0 || len(set.Authentications) == 0
 }
 
-// Find gives the rule for an issuer's tokens: one without an issuer takes those that no other names.
+// RuleForIssuer returns the rule that handles tokens from issuer. A rule
+// without an issuer handles the tokens that no other rule does. It returns
+// false if there is no such rule.
 func RuleForIssuer(rules []Rule, issuer any) (Rule, bool) {
 	i := slices.IndexFunc(rules, func(r Rule) bool { return r.Issuer == issuer })
 	if i < 0 {
@@ -240,7 +255,8 @@ func formatIssuers(rules []Rule) string {
 	return strings.Join(out, ", ")
 }
 
-// accepts compares audiences as Envoy does: without a scheme and a final slash.
+// acceptsAudience reports whether r accepts the aud claim. Like Envoy, it
+// ignores the URL scheme and a trailing slash.
 func (r *Rule) acceptsAudience(aud any) bool {
 	if len(r.Audiences) == 0 {
 		return true
@@ -264,7 +280,9 @@ func normalizeAudience(s string) string {
 	return strings.TrimSuffix(s, "/")
 }
 
-// spaceDelimited makes lists of the claims that istiod has Envoy read so: scope, permission, and what a rule names.
+// splitSpaceDelimitedClaims returns a copy of claims in which the
+// space-delimited claims are split into lists. istiod configures Envoy to split
+// scope, permission, and the claims that the issuer's rule lists.
 func splitSpaceDelimitedClaims(claims map[string]any, rules []Rule) map[string]any {
 	names := []string{"scope", "permission"}
 	if rule, ok := RuleForIssuer(rules, claims["iss"]); ok {
@@ -284,8 +302,10 @@ func splitSpaceDelimitedClaims(claims map[string]any, rules []Rule) map[string]a
 	return out
 }
 
-// Admit does the JWT filter's part for a request whose token is its claims: it says why the request is refused, "" if it goes on, and leaves in the query
-// what policies see of the claims.
+// ApplyFilter simulates the JWT filter for a request whose token is given by
+// q.Claims. It returns the reason why the request is rejected, or "" if it
+// proceeds. In the latter case it sets q.Claims to the claims that policies
+// see.
 func ApplyFilter(q *query.Query, set *manifest.Set, rules []Rule) string {
 	switch {
 	case q.Claims == nil:

@@ -8,7 +8,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/jwtsim"
 )
 
-// What Envoy's JWT filter does with a token, apart from its signature.
+// TestAuthenticate verifies that tokens are validated as by Envoy's JWT filter,
+// apart from the signature.
 func TestAuthenticate(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
 	rules := []jwtsim.Rule{
@@ -25,10 +26,12 @@ func TestAuthenticate(t *testing.T) {
 		{map[string]any{"iss": "https://c"}, 401},
 		{map[string]any{}, 401},
 		{map[string]any{"iss": "https://a"}, 403},
-		{map[string]any{"iss": "https://a", "aud": "shop"}, 0}, // scheme and final slash do not count
+		// Scheme and trailing slash are ignored.
+		{map[string]any{"iss": "https://a", "aud": "shop"}, 0},
 		{map[string]any{"iss": "https://a", "aud": []any{"x", "http://shop"}}, 0},
 		{map[string]any{"iss": "https://a", "aud": []any{"x", 1.0}}, 403},
-		{map[string]any{"iss": "https://b", "exp": 1_799_999_941.0}, 0}, // within a minute
+		// Within the one-minute clock skew.
+		{map[string]any{"iss": "https://b", "exp": 1_799_999_941.0}, 0},
 		{map[string]any{"iss": "https://b", "exp": 1_799_999_939.0}, 401},
 		{map[string]any{"iss": "https://b", "nbf": 1_800_000_059.0}, 0},
 		{map[string]any{"iss": "https://b", "nbf": 1_800_000_061.0}, 401},

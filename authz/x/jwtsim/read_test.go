@@ -8,7 +8,9 @@ import (
 	"unicode/utf16"
 )
 
-// A token is read as people copy and save it: with the header that it came in, in quotes, and in the encodings of editors.
+// TestReadAcceptsPastedTokens verifies that Read accepts a token as users copy
+// and save it: with its header name, in quotes, and in the encodings that
+// editors use.
 func TestReadAcceptsPastedTokens(t *testing.T) {
 	const plain = "eyJhbGciOiJub25lIn0.eyJpc3MiOiJhIn0." // {"iss":"a"}
 	utf16le := []byte("\xff\xfe")
@@ -25,7 +27,7 @@ func TestReadAcceptsPastedTokens(t *testing.T) {
 		}
 		for _, from := range []string{text, file} {
 			if from == string(utf16le) {
-				continue // no shell passes that on
+				continue // a shell cannot pass UTF-16
 			}
 			if got, err := Read(from); err != nil || got.DecodeErr != nil || got.Claims["iss"] != "a" {
 				t.Errorf("%q: %+v, %v", from, got, err)

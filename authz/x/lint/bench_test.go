@@ -9,7 +9,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// BenchmarkThousand looks at a thousand policies of one target.
+// BenchmarkCheckThousandPolicies lints a thousand policies that all have the
+// same target.
 func BenchmarkCheckThousandPolicies(b *testing.B) {
 	var text strings.Builder
 	for i := range 1000 {

@@ -8,12 +8,16 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 )
 
-// coverers finds the alternatives that may cover another one. Who covers an alternative covers each of its values, and is found by its own (see keys). It is
-// kept by the values of the one test whose keys are rarest, so that of thousands for one target each is compared with a few.
+// A coverIndex finds the alternatives that may cover a given alternative. To
+// cover an alternative, a candidate must cover each of its values, so
+// candidates can be looked up by the keys of their values (see patternIndex).
+// Each candidate is stored under the keys of its constraint with the rarest
+// keys, which are called its anchors. Even with thousands of alternatives for
+// one target, each is then compared with only a few others.
 type coverIndex struct {
 	patternIndex
 	byAnchor   map[patternKey][]coverCandidate
-	unanchored []coverCandidate // without anchors
+	unanchored []coverCandidate // candidates for every lookup
 }
 
 type coverCandidate struct {
@@ -54,7 +58,8 @@ func newCoverIndex(policies []*policy) *coverIndex {
 				c.unanchored = append(c.unanchored, one)
 			}
 			for _, anchor := range best {
-				if at := c.byAnchor[anchor]; len(at) == 0 || at[len(at)-1].inputOrder != one.inputOrder { // of two values with one key
+				// Two values can have the same key.
+				if at := c.byAnchor[anchor]; len(at) == 0 || at[len(at)-1].inputOrder != one.inputOrder {
 					c.byAnchor[anchor] = append(at, one)
 				}
 			}
@@ -63,7 +68,8 @@ func newCoverIndex(policies []*policy) *coverIndex {
 	return c
 }
 
-// anchorsOf are the keys of each test of which all values have one.
+// anchorSets returns one list of keys for each constraint of a in which every
+// value has a key.
 func (c *coverIndex) anchorSets(a *dnf.Alternative) [][]patternKey {
 	var out [][]patternKey
 	for i := range a.Constraints {
@@ -84,7 +90,7 @@ func (c *coverIndex) anchorSets(a *dnf.Alternative) [][]patternKey {
 	return out
 }
 
-// candidates may cover a, in their order.
+// candidates returns the indexed alternatives that may cover a, in input order.
 func (c *coverIndex) candidates(a *dnf.Alternative) []coverCandidate {
 	out := slices.Clone(c.unanchored)
 	for i := range a.Constraints {
@@ -110,7 +116,9 @@ func (c *coverIndex) candidates(a *dnf.Alternative) []coverCandidate {
 	return slices.CompactFunc(out, func(a, b coverCandidate) bool { return a.inputOrder == b.inputOrder })
 }
 
-// anchor is the key of a value: for a client its namespace and account, or the namespace alone. What is written in several ways has none.
+// anchorKey returns the index key of v, a value of constraint t. The key of a
+// client identity is its namespace and service account, or only its namespace.
+// It returns false for values that can be written in several ways.
 func (c *coverIndex) anchorKey(a *dnf.Alternative, t *dnf.Constraint, v string) (patternKey, bool) {
 	switch t.Dimension.Kind {
 	case dnf.Token, dnf.Metadata, dnf.Unknown:
@@ -128,7 +136,8 @@ func (c *coverIndex) anchorKey(a *dnf.Alternative, t *dnf.Constraint, v string) 
 	return c.add(t.Dimension, v)
 }
 
-// clientIn is the namespace of the clients that a value is for, and the account if it is for one.
+// parseClientValue returns the namespace of the clients that v, a value of
+// constraint t, matches. It also returns their service account if v names one.
 func parseClientValue(a *dnf.Alternative, t *dnf.Constraint, v string) (namespace, account string, ok bool) {
 	switch canonicalField(t) {
 	case "principals":

@@ -11,7 +11,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 )
 
-// Whatever covers an alternative is among its candidates: the index leaves out nothing that the comparison of all with all would find.
+// TestCoverIndexFindsAllCoveringRules verifies that the index's candidates
+// include every covering alternative that an exhaustive pairwise comparison
+// finds.
 func TestCoverIndexFindsAllCoveringRules(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	pick := func(values ...string) []string {

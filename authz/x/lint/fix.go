@@ -16,18 +16,23 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/witness"
 )
 
-// A fix is offered only after it was tried: made to a copy of the policy, of which the same questions are then asked. The finding has to be gone, no other may
-// have come, and no request may be decided otherwise but for the value that was corrected. What cannot be tried is a hint.
+// A fix is offered only after it has been verified by applying it to a copy of
+// the policy and linting the copy. The finding must disappear, no new finding
+// may appear, and decisions may change only for requests that involve the
+// corrected value. A suggestion that cannot be verified is reported as a hint.
 
-// Edit is a fix as a change of the policy.
+// An Edit is a machine-readable change to a policy that fixes a finding.
 type Edit struct {
-	// Field is the value or the rule that is changed, such as spec.rules[0].to[0].operation.paths[1].
+	// Field is the path of the value or rule to change, such as
+	// spec.rules[0].to[0].operation.paths[1].
 	Field string `json:"field"`
-	// Values stand in its place; none takes it away. To a list, of which no value is named, they are added.
+	// Values replace the value at Field. If Values is empty, the value or rule
+	// is removed. If Field names a list without an index, Values are appended
+	// to the list.
 	Values []string `json:"values"`
 }
 
-// String is what to write.
+// String describes the edit as an instruction to the user.
 func (e *Edit) String() string {
 	switch {
 	case e.removesRule():
@@ -43,24 +48,29 @@ func (e *Edit) String() string {
 
 func (e *Edit) removesRule() bool { return len(e.Values) == 0 && strings.Count(e.Field, ".") == 1 }
 
-// offered is an edit that may become the fix of a finding.
+// A proposedEdit is an edit that becomes the fix of a finding if it passes
+// verification.
 type proposedEdit struct {
-	findingIndex int // index
+	findingIndex int // index into linter.findings
 	policy       *policy
 	Edit
 }
 
-// maxTried bounds the fixes that are tried, at a millisecond each: nobody reads more. The findings after them have hints.
+// maxVerifiedFixes limits the number of edits that are verified. Each takes
+// about a millisecond, and users do not read more than this. The remaining
+// findings have only hints.
 const maxVerifiedFixes = 2000
 
-// offer proposes an edit for the finding that was reported last, if it was.
+// proposeEdit proposes replacing field with values as the fix for the most
+// recent finding. It does nothing if reported is false.
 func (l *linter) proposeEdit(reported bool, p *policy, field string, values ...string) {
 	if reported && !l.verifyingFix {
 		l.proposedEdits = append(l.proposedEdits, proposedEdit{len(l.findings) - 1, p, Edit{field, values}})
 	}
 }
 
-// fixes tries what was proposed.
+// verifyFixes verifies the proposed edits and attaches those that pass to their
+// findings.
 func (l *linter) verifyFixes() {
 	type place struct {
 		p    *policy
@@ -93,7 +103,9 @@ func (l *linter) verifyFixes() {
 	}
 }
 
-// cures compares the findings of a policy by rule before and after an edit.
+// resolvesFinding reports whether an edit reduced the number of findings for
+// the given lint rule without adding findings for any rule. The maps before and
+// after hold the number of findings per lint rule.
 func resolvesFinding(rule string, before, after map[string]int) bool {
 	for other, n := range after {
 		if n > before[other] {
@@ -103,7 +115,9 @@ func resolvesFinding(rule string, before, after map[string]int) bool {
 	return after[rule] < before[rule]
 }
 
-// alone counts what is found of a policy by itself, by rule. Notes do not count, but for the rules whose findings are notes.
+// countFindingsInIsolation lints p by itself, with spec in place of its own,
+// and returns the number of findings per lint rule. Findings of severity Info
+// are not counted, except those of duplicate-value.
 func (l *linter) countFindingsInIsolation(p *policy, spec *securityv1beta1.AuthorizationPolicy) map[string]int {
 	object, as := *p.Policy, *p
 	object.Spec = spec
@@ -128,10 +142,13 @@ func (l *linter) countFindingsInIsolation(p *policy, spec *securityv1beta1.Autho
 	return out
 }
 
-// onlyThat asks the evaluator about the rule before and after: what is decided otherwise has to have the value that was corrected, and if a value or a rule was
-// taken away, nothing may be.
+// changesOnlyEditedValue evaluates generated requests against the rule before
+// and after the edit o. It reports whether every request whose decision changes
+// involves the corrected value. If the edit removes a value or a rule, no
+// decision may change.
 func (l *linter) changesOnlyEditedValue(o *proposedEdit, before, after *securityv1beta1.AuthorizationPolicy) bool {
-	if len(o.Values) > 0 && strings.HasSuffix(o.Field, "]") { // what else is wrong beside the value does not count
+	// Ignore errors in the values next to the edited one.
+	if len(o.Values) > 0 && strings.HasSuffix(o.Field, "]") {
 		lone := Edit{o.Field, o.Values}
 		before, lone.Field = isolateValue(o.policy.Spec, o.Field)
 		after = lone.apply(before)
@@ -145,7 +162,8 @@ func (l *linter) changesOnlyEditedValue(o *proposedEdit, before, after *security
 		p := o.policy.Policy.Policy
 		p.Spec = retargetToService(s, object.Name)
 		chain, err := compileChain(p, target)
-		if err != nil && i == 0 { // istiod refuses it, so that nobody was enforcing it
+		// istiod rejects the original policy, so no proxy was enforcing it.
+		if err != nil && i == 0 {
 			p.Spec = retargetToService(&securityv1beta1.AuthorizationPolicy{
 				Action: s.GetAction(), ActionDetail: s.GetActionDetail(),
 				Rules: []*securityv1beta1.Rule{neverMatchingRule},
@@ -187,14 +205,16 @@ func compileChain(p istio.Policy, t istio.Target) (authz.Chain, error) {
 	return rules.Chain()
 }
 
-// nobody is a rule that matches no request.
+// neverMatchingRule is a rule that matches no request.
 var neverMatchingRule = &securityv1beta1.Rule{
 	From: []*securityv1beta1.Rule_From{
 		{Source: &securityv1beta1.Source{Principals: []string{"nobody.invalid/ns/nobody/sa/nobody"}}},
 	},
 }
 
-// changesNothing asks whether a rule makes any difference beside the policies that count with its own.
+// isRuleRedundant reports whether removing the given rule of o's policy changes
+// no decision for a sample of requests, considering the other policies that
+// apply together with it.
 func (l *linter) isRuleRedundant(o *proposedEdit, rule int) bool {
 	members := l.peerPolicies(o.policy)
 	if members == nil {
@@ -208,7 +228,8 @@ func (l *linter) isRuleRedundant(o *proposedEdit, rule int) bool {
 	return !matters
 }
 
-// valueMatchers ask for the value that is corrected, and for what stands in its place.
+// valueMatchers returns matchers for the value that o corrects and for its
+// replacement. It returns false if they cannot be built.
 func (l *linter) valueMatchers(o *proposedEdit) (old, corrected dnf.Matcher, ok bool) {
 	list, at := cutIndex(o.Field)
 	for _, t := range l.constraints(o.policy) {
@@ -227,10 +248,10 @@ func (l *linter) valueMatchers(o *proposedEdit) (old, corrected dnf.Matcher, ok 
 			t.Values, with = values, slices.Concat(values, with)
 		}
 		if old, err = dnf.Compile([]dnf.Constraint{t}, o.policy.Namespace, l.target()); err != nil {
-			old = dnf.Matcher{} // istiod refuses it
+			old = dnf.Matcher{} // istiod rejects the old value
 		}
 		if len(with) == 0 {
-			return old, old, true // nothing may change
+			return old, old, true // no decision may change
 		}
 		t.Values = with
 		corrected, err = dnf.Compile([]dnf.Constraint{t}, o.policy.Namespace, l.target())
@@ -239,7 +260,8 @@ func (l *linter) valueMatchers(o *proposedEdit) (old, corrected dnf.Matcher, ok 
 	return old, corrected, false
 }
 
-// forService makes a policy one for a Service, where everything that it says is enforced.
+// retargetToService returns a copy of s that targets the named Service, where
+// all fields of a policy are enforced.
 func retargetToService(s *securityv1beta1.AuthorizationPolicy, name string) *securityv1beta1.AuthorizationPolicy {
 	return &securityv1beta1.AuthorizationPolicy{
 		Action: s.GetAction(), ActionDetail: s.GetActionDetail(), Rules: s.GetRules(), TargetRefs: serviceRefs(name),
@@ -250,7 +272,7 @@ func serviceRefs(name string) []*typev1beta1.PolicyTargetReference {
 	return []*typev1beta1.PolicyTargetReference{{Kind: "Service", Name: name}}
 }
 
-// ruleOf reads the index of the rule in which a field is.
+// parseRuleIndex returns the index of the rule that contains field.
 func parseRuleIndex(field string) (int, bool) {
 	rest, ok := strings.CutPrefix(field, "spec.rules[")
 	text, _, closed := strings.Cut(rest, "]")
@@ -258,7 +280,7 @@ func parseRuleIndex(field string) (int, bool) {
 	return i, ok && closed && err == nil
 }
 
-// onlyRule leaves one rule of a policy.
+// isolateRule returns a shallow copy of s that contains only rule i.
 func isolateRule(s *securityv1beta1.AuthorizationPolicy, i int) *securityv1beta1.AuthorizationPolicy {
 	return &securityv1beta1.AuthorizationPolicy{
 		Selector: s.GetSelector(), TargetRefs: s.GetTargetRefs(), TargetRef: s.GetTargetRef(), Action: s.GetAction(),
@@ -266,7 +288,9 @@ func isolateRule(s *securityv1beta1.AuthorizationPolicy, i int) *securityv1beta1
 	}
 }
 
-// onlyValue leaves of each list on the way to a value the one entry, and returns where the value then is.
+// isolateValue returns a copy of s in which each list on the path to field
+// contains only the entry on that path. It also returns the path of the value
+// in the copy.
 func isolateValue(s *securityv1beta1.AuthorizationPolicy, field string) (*securityv1beta1.AuthorizationPolicy, string) {
 	out := proto.CloneOf(s)
 	m := out.ProtoReflect()
@@ -279,7 +303,7 @@ func isolateValue(s *securityv1beta1.AuthorizationPolicy, field string) (*securi
 			continue
 		}
 		list := m.Mutable(f).List()
-		if name != "when" { // all conditions have to hold
+		if name != "when" { // keep conditions, since all must match
 			list.Set(0, list.Get(at))
 			list.Truncate(1)
 			steps[i], at = name+"[0]", 0
@@ -291,7 +315,8 @@ func isolateValue(s *securityv1beta1.AuthorizationPolicy, field string) (*securi
 	return out, "spec." + strings.Join(steps, ".")
 }
 
-// cutIndex takes the last index off a field.
+// cutIndex splits a field path into the list and its final index. If the path
+// does not end in an index, it returns field and 0.
 func cutIndex(field string) (list string, at int) {
 	i := strings.LastIndexByte(field, '[')
 	at, err := strconv.Atoi(strings.TrimSuffix(field[i+1:], "]"))
@@ -301,10 +326,13 @@ func cutIndex(field string) (list string, at int) {
 	return field[:i], at
 }
 
-// apply makes the edit to a copy; nil if there is no such field.
+// apply returns a copy of spec with the edit applied. It returns nil if the
+// field does not exist.
 func (e *Edit) apply(spec *securityv1beta1.AuthorizationPolicy) *securityv1beta1.AuthorizationPolicy {
 	out := proto.CloneOf(spec)
-	out.Selector = spec.GetSelector() // not a copy, which may select others: istio.SelectsNobody
+	// Keep the original selector, because a copy may select different pods. See
+	// istio.SelectsNobody.
+	out.Selector = spec.GetSelector()
 	m := out.ProtoReflect()
 	steps := strings.Split(strings.TrimPrefix(e.Field, "spec."), ".")
 	for i, step := range steps {
@@ -318,7 +346,7 @@ func (e *Edit) apply(spec *securityv1beta1.AuthorizationPolicy) *securityv1beta1
 			continue
 		}
 		list := m.Mutable(field).List()
-		if name == step { // the whole list
+		if name == step { // append to the list
 			for _, v := range e.Values {
 				list.Append(protoreflect.ValueOfString(v))
 			}

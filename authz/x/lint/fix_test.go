@@ -19,8 +19,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 )
 
-// Each fix that lint offers anywhere in these tests is made in the file, as a person would. Then the finding is gone, nothing else is found, and a comparison of
-// both files finds no verdict that has changed but by the policy that was mended. For a value or a rule that was not needed it finds none at all.
+// TestFixesResolveFindings applies every fix offered for the test data to the
+// YAML text, as a user would. The finding must disappear, and no new finding
+// may appear. A diff of the two files must show only decisions that the fixed
+// policy changed, and none at all if the fix removed a redundant value or rule.
 func TestFixesResolveFindings(t *testing.T) {
 	files, err := filepath.Glob("testdata/*/*.txt")
 	if err != nil {
@@ -67,7 +69,8 @@ func TestFixesResolveFindings(t *testing.T) {
 	}
 }
 
-// like counts the findings of a rule about an object.
+// countSimilarFindings returns the number of findings with the same rule and
+// object as f.
 func countSimilarFindings(findings []lint.Finding, f lint.Finding) int {
 	n := 0
 	for _, g := range findings {
@@ -78,7 +81,7 @@ func countSimilarFindings(findings []lint.Finding, f lint.Finding) int {
 	return n
 }
 
-// fixedText makes the edit of a finding in a text of YAML.
+// applyEditToYAML returns the YAML text with the edit of f applied.
 func applyEditToYAML(t *testing.T, text string, f lint.Finding) string {
 	t.Helper()
 	documents, _ := manifest.SplitDocuments([]byte(text))
@@ -87,7 +90,9 @@ func applyEditToYAML(t *testing.T, text string, f lint.Finding) string {
 	for _, d := range documents {
 		var object map[string]any
 		if err := yaml.Unmarshal(d, &object); err != nil {
-			out = append(out, string(d)) // as YAML that means something else to this package
+			// Keep a document that this YAML package reads differently as it
+			// is.
+			out = append(out, string(d))
 			continue
 		}
 		meta, _ := object["metadata"].(map[string]any)
@@ -113,7 +118,8 @@ var fieldStepPattern = regexp.MustCompile(`[^.\[\]]+`)
 
 func splitFieldPath(field string) []string { return fieldStepPattern.FindAllString(field, -1) }
 
-// set replaces what stands at a path of a document, and returns the document.
+// replaceAtPath replaces the element at the path at in the decoded document in
+// with values, and returns the document.
 func replaceAtPath(t *testing.T, in any, at []string, values []string) any {
 	t.Helper()
 	switch in := in.(type) {
@@ -141,7 +147,8 @@ func replaceAtPath(t *testing.T, in any, at []string, values []string) any {
 	return in
 }
 
-// changed compares two texts for all that either is about.
+// diffDecisions compares two versions of a manifest and returns the decisions
+// that change for any of its targets.
 func diffDecisions(t *testing.T, before, after string) []policydiff.Change {
 	t.Helper()
 	var sides [2]policydiff.Side
@@ -161,7 +168,9 @@ func diffDecisions(t *testing.T, before, after string) []policydiff.Change {
 		}
 		report, err := policydiff.Compare(sides[0], sides[1], policydiff.Options{Limit: 2000})
 		if err != nil {
-			continue // istiod refuses one of them, which is what the findings are about
+			// istiod rejects one of the versions, which is the subject of the
+			// finding.
+			continue
 		}
 		out = append(out, report.Changes...)
 	}

@@ -16,15 +16,16 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// Every rule has a fixture of its name: prose, the input that has the mistake (`bad`), what is said of it (`findings`), and the
-// input without (`good`), of which the rule says nothing.
+// TestRuleFixtures runs the fixture named after each lint rule. A fixture has a
+// description, an input with the error (section "bad"), the expected findings
+// ("findings"), and an input for which the rule must report nothing ("good").
 func TestRuleFixtures(t *testing.T) {
 	files := 0
 	for _, rule := range lint.Rules() {
 		file := filepath.Join("testdata", "rules", rule.ID+".txt")
 		raw, err := os.ReadFile(file)
 		if errors.Is(err, fs.ErrNotExist) && slices.Contains(istio.TrapIDs(), rule.ID) {
-			continue // package istio finds it, and has the fixtures
+			continue // package istio has the fixtures
 		}
 		t.Run(rule.ID, func(t *testing.T) {
 			if err != nil {
@@ -57,7 +58,6 @@ func runRuleFixture(t *testing.T, id, file, raw string) {
 	fixture.Check(t, file, raw, got)
 }
 
-// Every rule has its line in the documentation.
 func TestAllRulesAreDocumented(t *testing.T) {
 	raw, err := os.ReadFile("../../../docs/reference/policy-lint-rules.md")
 	if err != nil {
@@ -71,9 +71,10 @@ func TestAllRulesAreDocumented(t *testing.T) {
 	}
 }
 
-// What package istio knows of who enforces a policy is a rule here, or is said by another rule.
+// TestEveryPitfallHasRule verifies that each pitfall of package istio is either
+// a lint rule or is reported by another lint rule.
 func TestEveryPitfallHasRule(t *testing.T) {
-	otherwise := []string{"spiffe-prefix", "address-as-principal"} // principal-form
+	otherwise := []string{"spiffe-prefix", "address-as-principal"} // reported as principal-form
 	for _, id := range istio.TrapIDs() {
 		if !slices.ContainsFunc(lint.Rules(), func(r lint.Rule) bool { return r.ID == id }) &&
 			!slices.Contains(otherwise, id) {
@@ -82,7 +83,9 @@ func TestEveryPitfallHasRule(t *testing.T) {
 	}
 }
 
-// A corpus of policies that do what they say: nothing is found, save what stands in section `findings` with the reason.
+// TestGoodPolicies lints a corpus of correct policies. The only findings
+// allowed are those listed in a fixture's "findings" section, which the fixture
+// explains.
 func TestGoodPolicies(t *testing.T) {
 	fixture.Run(t, "testdata/good/*.txt", func(t *testing.T, text string) string {
 		prose, sections := fixture.Parse(text)

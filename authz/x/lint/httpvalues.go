@@ -13,10 +13,12 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// expression is text that means something only in a regular expression and hardly stands in a path.
+// regexpSyntaxPattern matches character sequences that are typical of regular
+// expressions and rarely occur in paths.
 var regexpSyntaxPattern = regexp.MustCompile(`\.\*|\.\+|^\^|\$$|\[[^]]*-[^]]*\]|\\[dwbs.]|\(.*\||\)\?`)
 
-// variable is a segment of a path as routers and OpenAPI write it: /{id}, /:id.
+// pathVariablePattern matches a variable path segment as routers and OpenAPI
+// write it, such as /{id} or /:id.
 var pathVariablePattern = regexp.MustCompile(`/(\{[^{}/]*\}|:[A-Za-z_][A-Za-z0-9_]*)`)
 
 func (l *linter) checkPath(x fieldValue) {
@@ -75,11 +77,14 @@ func (l *linter) checkPath(x fieldValue) {
 	}
 }
 
-// segment is a regular expression for one segment, and nothing else.
+// segmentRegexpPattern matches a regular expression that represents exactly one
+// path segment, such as [^/]+.
 var segmentRegexpPattern = regexp.MustCompile(`^(\[\^/\][+*]|\[[-0-9A-Za-z_]+\]\+|\\[dw]\+|\.\+|\.\*)$`)
 
-// plain writes a regular expression as patterns of policies; nil if there are none that are near. Same tells that they match the same paths: others would let in,
-// or lock out, somebody whom the expression was not meant for.
+// regexpToPatterns converts a regular expression to the closest policy path
+// patterns, or returns nil if there are none. The result same is true if the
+// patterns match the same paths as the expression. Otherwise they could allow
+// or deny requests that the expression was not meant for.
 func regexpToPatterns(expression string) (patterns []string, same bool) {
 	v := strings.ReplaceAll(strings.TrimSuffix(strings.TrimPrefix(expression, "^"), "$"), `\.`, ".")
 	if !strings.HasPrefix(v, "/") {
@@ -113,14 +118,16 @@ func regexpToPatterns(expression string) (patterns []string, same bool) {
 	return patterns, same
 }
 
-// normal reports a path that no request has after normalisation.
+// checkPathNormalized reports a path that no request can have after path
+// normalization. It returns true if it found this problem.
 func (l *linter) checkPathNormalized(x fieldValue) bool {
 	literal := strings.Trim(x.value, "*")
 	if literal == "" || !strings.HasPrefix(literal, "/") {
 		return false
 	}
 	normal, _, ok := pathnorm.Normalize(literal, l.pathOptions)
-	if strings.HasSuffix(x.value, "*") { // what follows may complete a last segment that begins with dots
+	// The wildcard may complete a last segment that starts with dots.
+	if strings.HasSuffix(x.value, "*") {
 		if cut := strings.LastIndexByte(literal, '/'); strings.Trim(literal[cut:], "/.") == "" {
 			normal, _, ok = pathnorm.Normalize(literal[:cut+1], l.pathOptions)
 			literal = literal[:cut+1]
@@ -132,7 +139,7 @@ func (l *linter) checkPathNormalized(x fieldValue) bool {
 	x.reportWithReplacement(l, "path-not-normal",
 		fmt.Sprintf("%q does not occur in request paths after normalization (%s), %s", x.value,
 			l.set.PathNormalization(), x.consequence()),
-		strings.Replace(x.value, literal, normal, 1)) // with its wildcards
+		strings.Replace(x.value, literal, normal, 1)) // keep the wildcards
 	return true
 }
 
@@ -150,7 +157,7 @@ func (l *linter) checkHost(x fieldValue) {
 	}
 }
 
-// lists looks at a test as a whole.
+// checkConstraint runs the checks that need all values of t together.
 func (l *linter) checkConstraint(p *policy, t dnf.Constraint) {
 	switch t.Dimension.Kind {
 	case dnf.Host:
@@ -169,9 +176,10 @@ func (l *linter) checkConstraint(p *policy, t dnf.Constraint) {
 	l.checkHeaderName(p, t)
 }
 
-// hostPorts asks that for each host its forms with a port are there too.
+// checkHostPorts reports hosts that are not also listed in a form that matches
+// a Host header with a port.
 func (l *linter) checkHostPorts(p *policy, hosts []string, field string, not bool) {
-	ported, wild := map[string]bool{}, map[string]bool{} // names with a port, and beginnings
+	ported, wild := map[string]bool{}, map[string]bool{} // hosts with a port; prefixes
 	for _, h := range hosts {
 		h = strings.ToLower(h)
 		if name, _, ok := strings.Cut(h, ":"); ok {
@@ -201,7 +209,9 @@ func (l *linter) checkHostPorts(p *policy, hosts []string, field string, not boo
 	severity := l.severity["host-port"]
 	if labels := p.Spec.GetSelector().GetMatchLabels(); p.isAllow() && !not &&
 		(p.targetsIngressGateway() || l.set.IsGateway(p.Namespace, labels)) {
-		return // A gateway's clients use the default ports, and a mismatch only denies.
+		// A gateway's clients use the default ports, and a mismatch only
+		// denies.
+		return
 	}
 	text := "on ports other than 80 and 443, clients send a host such as %s:8080, which does not match %s, so "
 	switch {
@@ -216,7 +226,8 @@ func (l *linter) checkHostPorts(p *policy, hosts []string, field string, not boo
 		}
 	}
 	text = fmt.Sprintf(text, strings.TrimLeft(bare[0], "*."), quoteList(bare))
-	if i := slices.IndexFunc(bare, func(h string) bool { return strings.Contains(h, "*") }); i >= 0 { // a pattern has one star
+	// A pattern can have only one wildcard, so ":*" cannot be appended.
+	if i := slices.IndexFunc(bare, func(h string) bool { return strings.Contains(h, "*") }); i >= 0 {
 		l.reportWithSeverity(severity, p, "host-port", field, text,
 			fmt.Sprintf("also list each host with the ports that "+
 				"clients use, such as %q", bare[i]+":8080"))
@@ -230,10 +241,12 @@ func (l *linter) checkHostPorts(p *policy, hosts []string, field string, not boo
 		p, field, with...)
 }
 
-// spelling is another way of writing a path, that some server takes for the same.
+// A pathVariant is another spelling of a path that some servers treat as the
+// same path.
 type pathVariant struct{ path, description string }
 
-// spellings of the last segment of a path; what stands before may have to be as it is.
+// pathVariants returns other spellings of the path p. Only the last segment is
+// varied, because the preceding segments may have to match exactly.
 func pathVariants(p string) []pathVariant {
 	at := strings.LastIndexByte(strings.TrimSuffix(p, "/"), '/') + 1
 	head, last := p[:at], p[at:]
@@ -253,7 +266,8 @@ func pathVariants(p string) []pathVariant {
 	return out
 }
 
-// bypass reports the spellings that pass by a DENY of paths, or by an exception that an ALLOW makes.
+// checkPathBypass reports path spellings that bypass the paths of a DENY rule
+// or the notPaths of an ALLOW rule.
 func (l *linter) checkPathBypass(p *policy, t dnf.Constraint) {
 	list, field := t.Values, t.Field
 	if p.isAllow() {
@@ -262,13 +276,14 @@ func (l *linter) checkPathBypass(p *policy, t dnf.Constraint) {
 	if len(list) == 0 || !p.isAllow() && !p.isDeny() || t.Name != "paths" {
 		return
 	}
-	// A DENY is passed by what it does not match, an exception by what the ALLOW as a whole matches.
+	// A request bypasses a DENY rule if it does not match the paths. It
+	// bypasses notPaths in an ALLOW rule if it satisfies the whole constraint.
 	if !p.isAllow() {
 		t.NotValues = nil
 	}
 	matcher, err := dnf.Compile([]dnf.Constraint{t}, p.Namespace, l.target())
 	if err != nil {
-		return // reported as invalid
+		return // reported by checkValidity
 	}
 	var examples []string
 	seen := map[string]bool{}
@@ -282,7 +297,9 @@ func (l *linter) checkPathBypass(p *policy, t dnf.Constraint) {
 		}
 		r, err := newPathRequest(literal, l.pathOptions)
 		if err != nil || matcher.Match(r) == p.isAllow() || p.isAllow() && l.anyRuleMatches(p, r) {
-			continue // reported otherwise, or no secret
+			// Another check reports this value, or the path is open to all
+			// clients anyway.
+			continue
 		}
 		for _, s := range pathVariants(literal) {
 			r, err := newPathRequest(s.path, l.pathOptions)
@@ -305,7 +322,7 @@ func (l *linter) checkPathBypass(p *policy, t dnf.Constraint) {
 		fix += ", or set MeshConfig.pathNormalization.normalization to DECODE_AND_MERGE_SLASHES and make sure that " +
 			"the backend parses paths strictly"
 	} else {
-		severity = Info // what is left depends on the server
+		severity = Info // the remaining risk depends on the server
 	}
 	text := "these paths bypass the DENY rule, but a backend may treat them as the denied path: "
 	if p.isAllow() {
@@ -316,7 +333,8 @@ func (l *linter) checkPathBypass(p *policy, t dnf.Constraint) {
 	}
 }
 
-// open tells whether some rule of an ALLOW policy lets everybody send a request.
+// anyRuleMatches reports whether some rule of p matches r. For an anonymous
+// request and an ALLOW policy, this means that any client may send the request.
 func (l *linter) anyRuleMatches(p *policy, r *authz.Request) bool {
 	return slices.ContainsFunc(p.alternatives, func(a dnf.Alternative) bool {
 		m, err := a.Matcher(l.target())
@@ -333,7 +351,7 @@ func newPathRequest(path string, mode pathnorm.Options) (*authz.Request, error) 
 	return (&query.Query{Method: "GET", Path: path}).Request(mode)
 }
 
-// token of RFC 9110, section 5.6.2.
+// headerNamePattern matches a token as defined in RFC 9110, section 5.6.2.
 var headerNamePattern = regexp.MustCompile("^[!#$%&'*+.^_`|~0-9A-Za-z-]+$")
 
 func (l *linter) checkHeaderName(p *policy, t dnf.Constraint) {

@@ -13,7 +13,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 )
 
-// tokens looks at policies and RequestAuthentications beside each other.
+// checkTokens cross-checks AuthorizationPolicies and RequestAuthentications.
 func (l *linter) checkTokens() {
 	authenticated, demanded := l.matchAuthentications()
 	for _, p := range l.policies {
@@ -38,7 +38,9 @@ func (l *linter) checkTokens() {
 		}
 		text := fmt.Sprintf("%s requires a RequestAuthentication for the same target, but the input has none. As a "+
 			"result, %s", t.Name, effect)
-		if len(l.set.Authentications) == 0 && l.set.Mesh.Partial { // they may live elsewhere, as the rest of the mesh does
+		// The RequestAuthentications may be defined elsewhere, like the rest of
+		// the mesh.
+		if len(l.set.Authentications) == 0 && l.set.Mesh.Partial {
 			l.reportWithSeverity(Info, p, "jwt-without-authentication", field,
 				"The input may be incomplete: "+text, fix)
 		} else {
@@ -54,7 +56,8 @@ func (l *linter) checkTokens() {
 	}
 }
 
-// forNothing reports a RequestAuthentication whose target is not there.
+// checkAuthenticationTarget reports ra if its target does not exist. It returns
+// true if it found this problem.
 func (l *linter) checkAuthenticationTarget(ra *manifest.RequestAuthentication, existing map[string][]string) bool {
 	for i, o := range manifest.TargetRefsIn(ra.Namespace, ra.Spec) {
 		field := fmt.Sprintf("spec.targetRefs[%d].name", i)
@@ -69,7 +72,9 @@ func (l *linter) checkAuthenticationTarget(ra *manifest.RequestAuthentication, e
 	return false
 }
 
-// unenforced reports a RequestAuthentication at which no proxy looks, for the reasons that a policy in its place would have.
+// checkAuthenticationEnforced reports ra if no proxy enforces it, for the same
+// reasons that would apply to an AuthorizationPolicy with the same target. It
+// returns true if it found this problem.
 func (l *linter) checkAuthenticationEnforced(ra *manifest.RequestAuthentication) bool {
 	as := istio.Policy{Namespace: ra.Namespace, Name: ra.Name, Spec: &securityv1beta1.AuthorizationPolicy{
 		Selector: ra.Spec.GetSelector(), TargetRefs: ra.Spec.GetTargetRefs(), TargetRef: ra.Spec.GetTargetRef(),
@@ -93,7 +98,8 @@ func (l *linter) checkAuthenticationEnforced(ra *manifest.RequestAuthentication)
 			if l.set.Mesh.Partial || l.set.LacksNamespace("Workload", "") ||
 				len(labels) > 0 &&
 					(l.set.IsGateway(ra.Namespace, labels) || l.set.SelectsGateway(ra.Namespace, labels)) {
-				continue // what it lacks may live elsewhere
+				// The missing resource may be defined elsewhere.
+				continue
 			}
 		case "selects-waypoint", "waypoint-for", "gatewayclass-outside-root", "gatewayclass-name":
 		default:
@@ -105,7 +111,8 @@ func (l *linter) checkAuthenticationEnforced(ra *manifest.RequestAuthentication)
 	return false
 }
 
-// refused reports a RequestAuthentication that istiod would not take.
+// checkAuthenticationValidity reports ra if istiod would reject it. It returns
+// true if it found this problem.
 func (l *linter) checkAuthenticationValidity(ra *manifest.RequestAuthentication) bool {
 	_, err := istio.Authenticate([]istio.RequestAuthentication{ra.RequestAuthentication}, l.target())
 	if err == nil {
@@ -119,16 +126,20 @@ func (l *linter) checkAuthenticationValidity(ra *manifest.RequestAuthentication)
 	return true
 }
 
-// ofToken tells whether a test asks for something that only a token has.
+// isTokenConstraint reports whether t restricts an attribute that only requests
+// with a JWT have.
 func isTokenConstraint(t dnf.Constraint) bool {
 	return t.Dimension.Kind == dnf.Token || t.Dimension.Kind == dnf.Claim
 }
 
-// authenticated are the policies about tokens for which some RequestAuthentication reads them, and the RequestAuthentications whose tokens a policy asks for.
+// matchAuthentications pairs the policies that depend on a JWT with the
+// RequestAuthentications for the same target. It returns the policies whose
+// tokens some RequestAuthentication verifies, and the RequestAuthentications
+// whose tokens some enforced policy depends on.
 func (l *linter) matchAuthentications() (policies map[*policy]bool, demanded map[*manifest.RequestAuthentication]bool) {
 	policies, demanded = map[*policy]bool{}, map[*manifest.RequestAuthentication]bool{}
 	var tokenPolicies, anywhere []*policy
-	byNamespace := map[string][]*policy{} // the others, by their namespace
+	byNamespace := map[string][]*policy{} // policies confined to their namespace
 	link := func(p *policy, ra *manifest.RequestAuthentication) {
 		policies[p], demanded[ra] = true, demanded[ra] || !p.dryRun
 	}
@@ -148,7 +159,8 @@ func (l *linter) matchAuthentications() (policies map[*policy]bool, demanded map
 			}
 		}
 	}
-	for i := range l.set.Authentications { // the few for which that was not enough
+	// Compare pairwise for the few objects that the lookup above did not match.
+	for i := range l.set.Authentications {
 		ra := &l.set.Authentications[i]
 		others := tokenPolicies
 		if !l.mayCrossNamespaces("RequestAuthentication", ra.Namespace, ra.Name,
@@ -160,7 +172,9 @@ func (l *linter) matchAuthentications() (policies map[*policy]bool, demanded map
 				continue
 			}
 			mine, theirs := p.Namespace, ra.Namespace
-			switch { // what names no namespace may be applied to that of the other one
+			// An object without a namespace may be applied to the namespace of
+			// the other object.
+			switch {
 			case l.set.LacksNamespace("AuthorizationPolicy", p.Name):
 				mine = theirs
 			case l.set.LacksNamespace("RequestAuthentication", ra.Name):
@@ -174,13 +188,15 @@ func (l *linter) matchAuthentications() (policies map[*policy]bool, demanded map
 	return policies, demanded
 }
 
-// reachesOut tells whether an object may hold for what is in another namespace than its own.
+// mayCrossNamespaces reports whether the given object can apply to targets
+// outside its own namespace.
 func (l *linter) mayCrossNamespaces(kind, namespace, name string, refs []istio.Object) bool {
 	return namespace == l.set.RootNamespace() || l.set.LacksNamespace(kind, name) ||
 		slices.ContainsFunc(refs, func(o istio.Object) bool { return o.Kind == "Gateway" })
 }
 
-// notDemanded reports a RequestAuthentication whose tokens nobody asks for.
+// reportOptionalToken reports a RequestAuthentication whose tokens no policy
+// depends on, unless one of its own JWT rules requires a token.
 func (l *linter) reportOptionalToken(ra *manifest.RequestAuthentication) {
 	rules := ra.Spec.GetJwtRules()
 	if len(rules) > 0 && !slices.ContainsFunc(rules, func(r *securityv1beta1.JWTRule) bool {

@@ -1,18 +1,23 @@
-// Package lint finds mistakes in AuthorizationPolicies: rules that can never matter, rules that say something else than they
-// seem to, and rules that the traffic of an ambient mesh passes by.
+// Package lint finds errors in AuthorizationPolicies: rules that can never
+// affect a decision, rules that do not mean what they appear to, and rules that
+// traffic in an ambient mesh bypasses.
 //
 //	set, err := manifest.Load([]string{"policies/"}, manifest.Options{})
 //	for _, f := range lint.Check(set, lint.Options{}) {
 //		fmt.Println(f)
 //	}
 //
-// Each finding is of one of [Rules], by a name that does not change. What is reported as certain is proved, from the meaning of
-// the patterns; what only a search suggests is of severity Info and says so. The more the input has of the mesh around the
-// policies (Services, Gateways, Namespaces, workloads, RequestAuthentications, MeshConfig), the more is found.
+// Each finding belongs to one of the [Rules], whose IDs are stable. Findings
+// that are stated as certain are proved from the meaning of the patterns.
+// Findings that are only suggested by a search have severity Info, and their
+// message states this. Lint finds more if the input also describes the
+// surrounding mesh: Services, Gateways, Namespaces, workloads,
+// RequestAuthentications and MeshConfig.
 //
-// A policy with the annotation lint.gowaypoint.io/disable: <rule>,<rule> is not reported for these rules.
+// To disable rules for one policy, annotate it with lint.gowaypoint.io/disable:
+// <rule>,<rule>.
 //
-// It is part of the command line's inside, which may change with any release: see docs/reference/compatibility.md.
+// The API of this package may change in any release.
 package lint
 
 import (
@@ -26,36 +31,41 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// DisableAnnotation on a policy turns rules off for it: names separated by commas.
+// DisableAnnotation is the annotation that disables lint rules for a policy.
+// Its value is a comma-separated list of rule IDs.
 const DisableAnnotation = "lint.gowaypoint.io/disable"
 
-// Severity of a finding.
+// A Severity indicates how serious a finding is.
 type Severity string
 
-// The severities.
+// The severities of findings.
 const (
-	Error   Severity = "error"   // the policy cannot do what it says
-	Warning Severity = "warning" // it most likely does something else than meant
-	Info    Severity = "info"    // worth knowing; does not fail a check
+	Error   Severity = "error"   // the policy cannot work as written
+	Warning Severity = "warning" // probably does not work as intended
+	Info    Severity = "info"    // informational; does not fail a check
 )
 
-// Finding is one mistake.
+// A Finding is one problem that lint found in the input.
 type Finding struct {
 	Rule     string         `json:"rule"`
 	Severity Severity       `json:"severity"`
 	Object   string         `json:"object"` // such as AuthorizationPolicy shop/readers
 	Place    manifest.Place `json:"place"`
-	Field    string         `json:"field,omitempty"` // such as spec.rules[0].to[0].operation.paths[1]
-	Text     string         `json:"text"`            // what is wrong and what comes of it
-	// Fix is what to write instead. It was tried: with it the finding is gone, and nothing else is decided otherwise. "" if there is none.
+	// Field is the path of the affected field, such as
+	// spec.rules[0].to[0].operation.paths[1].
+	Field string `json:"field,omitempty"`
+	Text  string `json:"text"` // the problem and its consequence
+	// Fix describes a verified correction: it removes the finding and changes
+	// no unrelated decision. It is empty if there is no such correction.
 	Fix string `json:"fix"`
-	// Hint is what to look at where there is no Fix.
+	// Hint suggests how to address a finding that has no Fix.
 	Hint string `json:"hint,omitempty"`
-	// Edit is Fix for programs.
+	// Edit is the machine-readable form of Fix.
 	Edit *Edit `json:"edit,omitempty"`
 }
 
-// Remedy is the fix or the hint, with which of the two it is.
+// Remedy returns the finding's fix prefixed with "fix: " or, if there is no
+// fix, its hint prefixed with "hint: ".
 func (f Finding) Remedy() string {
 	if f.Fix != "" {
 		return "fix: " + f.Fix
@@ -63,7 +73,7 @@ func (f Finding) Remedy() string {
 	return "hint: " + f.Hint
 }
 
-// String is the finding on two lines.
+// String formats the finding on three lines: location, message and remedy.
 func (f Finding) String() string {
 	at := f.Object
 	if f.Field != "" {
@@ -74,8 +84,9 @@ func (f Finding) String() string {
 		EscapeControlChars(f.Remedy()))
 }
 
-// OneLine escapes line breaks and other control characters, so that text from
-// the input cannot start a line of its own in a terminal or CI log.
+// EscapeControlChars escapes line breaks and other unprintable characters in
+// text, so that a string from the input cannot start a new line in a terminal
+// or CI log.
 func EscapeControlChars(text string) string {
 	var b strings.Builder
 	for _, c := range text {
@@ -88,23 +99,24 @@ func EscapeControlChars(text string) string {
 	return b.String()
 }
 
-// Options of Check.
+// Options configures [Check].
 type Options struct {
-	// Disabled rules are not looked for.
+	// Disabled lists the IDs of lint rules to skip.
 	Disabled []string
-	// Several says that the set is one version of an input that has several, such as a repository of examples: what lies in different folders need not be applied
-	// together.
+	// SeparateExamples indicates that the set is one variant of an input that
+	// has several, such as a repository of examples. Policies in different
+	// directories are then not assumed to be applied together.
 	SeparateExamples bool
 }
 
-// Rule is a kind of mistake.
+// A Rule describes one kind of problem that lint detects.
 type Rule struct {
 	ID       string
 	Severity Severity
 	Summary  string
 }
 
-// Check looks at all policies of a set. The findings are in the order of the input.
+// Check lints all policies in set and returns the findings in input order.
 func Check(set *manifest.Set, o Options) []Finding {
 	l := newLinter(set, o)
 	l.checkValues()
@@ -120,11 +132,12 @@ func Check(set *manifest.Set, o Options) []Finding {
 	return l.findings
 }
 
-// SkippedRule is the rule of findings about input that was not checked.
+// SkippedRule is the ID of the lint rule that reports input that was not
+// checked.
 const SkippedRule = "input-skipped"
 
-// skipped reports the input that could not be read. It is an error if the input
-// is known to contain policies, and a note otherwise.
+// reportSkippedInput reports the files that could not be read. A finding has
+// severity Error if the file is known to contain policies, and Info otherwise.
 func (l *linter) reportSkippedInput() {
 	if _, on := l.severity[SkippedRule]; !on {
 		return
@@ -145,14 +158,14 @@ func (l *linter) reportSkippedInput() {
 	}
 }
 
-// Sort puts findings in the order of their places.
+// Sort sorts findings by file and line.
 func Sort(findings []Finding) {
 	slices.SortStableFunc(findings, func(a, b Finding) int {
 		return cmp.Or(cmp.Compare(a.Place.File, b.Place.File), cmp.Compare(a.Place.Line, b.Place.Line))
 	})
 }
 
-// Failing counts the findings that are not merely worth knowing.
+// CountFailing returns the number of findings with a severity other than Info.
 func CountFailing(findings []Finding) int {
 	n := 0
 	for _, f := range findings {

@@ -15,39 +15,46 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 )
 
-// linter is one run of Check.
+// A linter holds the state of one call to [Check].
 type linter struct {
-	set             *manifest.Set
-	policies        []*policy
-	severity        map[string]Severity // of the rules that are on
-	pathOptions     pathnorm.Options
-	findings        []Finding
-	findingObjects  []locatable // of the findings; their lines are looked up at the end
+	set         *manifest.Set
+	policies    []*policy
+	severity    map[string]Severity // enabled rules, by ID
+	pathOptions pathnorm.Options
+	findings    []Finding
+	// findingObjects holds the object of each finding, so that line numbers can
+	// be looked up at the end.
+	findingObjects  []locatable
 	policyGroups    map[policyGroupKey]*policyGroup
-	gatewayAccounts map[string]bool // of gateways
-	reportedRules   map[string]bool // rules by the object that they were reported of
-	// companies are by the indexes of their policies; nil for one that cannot be searched.
+	gatewayAccounts map[string]bool // keyed by /ns/NAMESPACE/sa/ACCOUNT
+	reportedRules   map[string]bool // keyed by rule ID and policy name
+	// sampleCache caches request samples by their size limit and the indexes of
+	// their policies. An entry is nil if no sample can be generated for the
+	// policies.
 	sampleCache       map[string]*requestSample
-	searchCount       int // of companies, as far as maxHints
+	searchCount       int // samples requested; see maxSearches
 	proposedEdits     []proposedEdit
-	enforcementOf     func(*istio.Policy) istio.Enforcement // asked by mesh
-	cachedPolicy      *policy                               // the last one whose tests were asked for
+	enforcementOf     func(*istio.Policy) istio.Enforcement // set by checkMesh
+	cachedPolicy      *policy                               // last argument of constraints
 	cachedConstraints []dnf.Constraint
-	verifyingFix      bool // a fix, so that none is offered
-	separateExamples  bool // Options.Several
+	verifyingFix      bool // suppresses further proposed edits
+	separateExamples  bool // from Options.SeparateExamples
 }
 
-// policy is a policy with what is known of it.
+// A policy is an AuthorizationPolicy together with the facts that the linter
+// has derived about it.
 type policy struct {
 	*manifest.Policy
-	inputOrder    int // in the input
+	inputOrder    int // index in the input
 	targetRefs    []istio.Object
 	alternatives  []dnf.Alternative
 	disabledRules []string
-	hasError      bool // an error was reported
+	hasError      bool // an Error finding was reported
 	dryRun        bool
 	actionKey     string
-	targets       []manifest.Target // where it holds, whatever else the mesh has
+	// targets lists the targets that the policy is certain to apply to,
+	// regardless of the rest of the mesh.
+	targets []manifest.Target
 }
 
 func newLinter(set *manifest.Set, o Options) *linter {
@@ -73,7 +80,8 @@ func newLinter(set *manifest.Set, o Options) *linter {
 			Policy: &set.Policies[i], inputOrder: i, targetRefs: manifest.TargetRefs(&set.Policies[i].Policy),
 			alternatives: byPolicy[i],
 		}
-		p.dryRun, _ = strconv.ParseBool(p.Annotations[istio.DryRun]) // anything else is reported
+		// checkValidity reports invalid values.
+		p.dryRun, _ = strconv.ParseBool(p.Annotations[istio.DryRun])
 		p.actionKey, p.targets = actionKeyOf(p), proxypath.MinimalTargets(set, p.Namespace, p.Spec)
 		for name := range strings.SplitSeq(p.Annotations[DisableAnnotation], ",") {
 			if name = strings.TrimSpace(name); name != "" {
@@ -85,18 +93,21 @@ func newLinter(set *manifest.Set, o Options) *linter {
 	return l
 }
 
-// target for compiling parts of policies: only the trust domains matter.
+// target returns the target for which parts of policies are compiled. Only its
+// trust domains matter.
 func (l *linter) target() istio.Target {
 	return istio.Target{RootNamespace: l.set.RootNamespace(), TrustDomains: l.set.TrustDomains()}
 }
 
-// report adds a finding about a field of a policy.
+// report adds a finding for field of p, with the lint rule's default severity.
+// It returns false if the rule is disabled.
 func (l *linter) report(p *policy, rule, field, text, hint string) bool {
 	severity, on := l.severity[rule]
 	return on && l.reportWithSeverity(severity, p, rule, field, text, hint)
 }
 
-// reportAs is report with another severity than the rule's usual one.
+// reportWithSeverity is like report but overrides the lint rule's default
+// severity.
 func (l *linter) reportWithSeverity(severity Severity, p *policy, rule, field, text, hint string) bool {
 	if _, on := l.severity[rule]; !on || slices.Contains(p.disabledRules, rule) {
 		return false
@@ -109,7 +120,8 @@ func (l *linter) reportWithSeverity(severity Severity, p *policy, rule, field, t
 	return true
 }
 
-// placed is an object of the input.
+// A locatable is an input object that can return the file position of its
+// fields.
 type locatable interface {
 	PlaceToEdit(field string) manifest.Place
 }
@@ -118,7 +130,8 @@ func (l *linter) addFinding(of locatable, f Finding) {
 	l.findings, l.findingObjects = append(l.findings, f), append(l.findingObjects, of)
 }
 
-// reportOf is report for a RequestAuthentication.
+// reportAuthentication is like report but adds a finding for a
+// RequestAuthentication.
 func (l *linter) reportAuthentication(ra *manifest.RequestAuthentication, rule, field, text, hint string) {
 	if severity, on := l.severity[rule]; on {
 		l.addFinding(ra, Finding{
@@ -128,7 +141,9 @@ func (l *linter) reportAuthentication(ra *manifest.RequestAuthentication, rule, 
 	}
 }
 
-// locate finds the lines of all findings, object by object, since each is read again for them.
+// locateFindings sets the file position of every finding. It processes the
+// findings grouped by object, because each object has to be parsed again to
+// find its line numbers.
 func (l *linter) locateFindings() {
 	order := make([]int, len(l.findings))
 	for i := range order {
@@ -150,7 +165,8 @@ func (p *policy) isAllow() bool { return p.action() == securityv1beta1.Authoriza
 
 func (p *policy) isDeny() bool { return p.action() == securityv1beta1.AuthorizationPolicy_DENY }
 
-// consequence says what comes of a rule that never matches.
+// consequence returns a message fragment that describes the effect of a rule of
+// p that never matches.
 func (p *policy) consequence() string {
 	if p.isAllow() {
 		return "so it allows nothing"
@@ -161,7 +177,9 @@ func (p *policy) consequence() string {
 	return "so it has no effect"
 }
 
-// tests are those of all rules of a policy, each once. They are kept for the next question, which is mostly about the same policy.
+// constraints returns the constraints of all rules of p, each listed once. The
+// last result is cached because consecutive calls are usually for the same
+// policy.
 func (l *linter) constraints(p *policy) []dnf.Constraint {
 	if l.cachedPolicy == p {
 		return l.cachedConstraints
@@ -181,7 +199,8 @@ func (l *linter) constraints(p *policy) []dnf.Constraint {
 	return out
 }
 
-// each calls f for every value of a test with its field.
+// forEachValue calls f with each value of t, the value's field path, and
+// whether the value is negated.
 func forEachValue(t dnf.Constraint, f func(value, field string, not bool)) {
 	for i, v := range t.Values {
 		f(v, fmt.Sprintf("%s[%d]", t.Field, i), false)
@@ -191,7 +210,7 @@ func forEachValue(t dnf.Constraint, f func(value, field string, not bool)) {
 	}
 }
 
-// quoted joins values for a sentence.
+// quoteList quotes values and joins them with commas for use in a message.
 func quoteList(values []string) string {
 	var out []string
 	for _, v := range values {

@@ -18,7 +18,7 @@ import (
 
 const gatewayGroup = "gateway.networking.k8s.io"
 
-// mesh looks at policies beside what they are for.
+// checkMesh checks each policy against the mesh resources that it applies to.
 func (l *linter) checkMesh() {
 	m := l.set.Mesh
 	m.Policies = l.set.IstioPolicies()
@@ -43,7 +43,8 @@ func (l *linter) checkMesh() {
 	l.reportNotAtWaypoint(unplaced)
 }
 
-// traps reports what is known of who enforces the policy.
+// reportPitfalls reports the pitfalls that package istio found while
+// determining which proxies enforce p.
 func (l *linter) reportPitfalls(p *policy, traps []istio.Trap) {
 	for _, t := range traps {
 		field := "spec"
@@ -55,14 +56,17 @@ func (l *linter) reportPitfalls(p *policy, traps []istio.Trap) {
 			if labels := p.Spec.GetSelector().GetMatchLabels(); t.ID == "selects-nothing" &&
 				(l.set.SelectsGateway(p.Namespace, labels) ||
 					l.set.IsGateway(p.Namespace, labels) && !l.hasGatewayPods(p.Namespace)) {
-				continue // istiod makes these pods, or they are installed with it
+				// istiod creates these gateway pods, or they are installed
+				// together with it.
+				continue
 			}
 			unnamed := l.set.LacksNamespace("AuthorizationPolicy", p.Name) || l.set.LacksNamespace("Workload", "")
 			switch {
 			case !l.set.Mesh.Partial && (t.ID != "selects-nothing" || !unnamed):
 				l.report(p, t.ID, field, t.Text, t.Fix)
 			case t.ID == "selects-nothing" && !l.hasSimilarPods(p), t.ID == "waypoint-missing":
-				// That a partial input lacks a resource is no evidence of an error.
+				// A resource that is missing from a partial input is not
+				// evidence of an error.
 			default:
 				l.reportWithSeverity(Info, p, t.ID, field, "The input may be incomplete: "+t.Text, t.Fix)
 			}
@@ -70,7 +74,8 @@ func (l *linter) reportPitfalls(p *policy, traps []istio.Trap) {
 			if !l.allowsOnlyWaypoints(p) {
 				l.report(p, t.ID, field, t.Text, t.Fix)
 			}
-		case "target-kind", "spiffe-prefix", "address-as-principal": // said of the value
+		case "target-kind", "spiffe-prefix", "address-as-principal":
+			// Reported by the checks of the value.
 		case "target-other-namespace", "gateway-other-namespace", "target-missing", "gateway-missing":
 			moved := strings.HasSuffix(t.ID, "namespace") &&
 				slices.ContainsFunc(p.targetRefs, func(o istio.Object) bool {
@@ -85,8 +90,8 @@ func (l *linter) reportPitfalls(p *policy, traps []istio.Trap) {
 	}
 }
 
-// hasSimilarPods reports whether a workload in the policy's namespace has a label
-// whose value looks like a misspelling of the selector's.
+// hasSimilarPods reports whether a workload in p's namespace has a label whose
+// value looks like a misspelling of the value in p's selector.
 func (l *linter) hasSimilarPods(p *policy) bool {
 	for name, value := range p.Spec.GetSelector().GetMatchLabels() {
 		for _, w := range l.set.Workloads(p.Namespace) {
@@ -98,21 +103,23 @@ func (l *linter) hasSimilarPods(p *policy) bool {
 	return false
 }
 
-// hasGatewayPods tells whether the input has a gateway in a namespace, so that a selector for one can be held against it.
+// hasGatewayPods reports whether the input has a gateway in namespace against
+// which a selector can be checked.
 func (l *linter) hasGatewayPods(namespace string) bool {
 	return l.set.SelectsGateway(namespace, nil) ||
 		slices.ContainsFunc(l.set.Workloads(namespace), func(w *istio.Workload) bool { return w.Gateway })
 }
 
-// unplaced tells whether waypoints do not look at a policy, and the input does not tell who does. The labels of gateways give
-// away a policy that is for one of these.
+// hasUnknownEnforcer reports whether waypoints ignore p and the input does not
+// show which proxies enforce it. It returns false if p selects on a gateway
+// label, because the policy is then evidently meant for a gateway.
 func (l *linter) hasUnknownEnforcer(p *policy, e *istio.Enforcement) bool {
 	if len(p.targetRefs) > 0 || len(e.Unknown) == 0 || len(e.By) > 0 || len(e.Traps) > 0 ||
 		slices.Contains(p.disabledRules, "not-at-waypoint") {
 		return false
 	}
 	if p.Namespace != l.set.RootNamespace() && l.set.NamespaceMode(p.Namespace) == istio.HasSidecar {
-		return false // sidecars do, whatever the pods are
+		return false // sidecars enforce it on any pod
 	}
 	for _, label := range []string{"istio", gatewayGroup + "/gateway-name"} {
 		if _, ok := p.Spec.GetSelector().GetMatchLabels()[label]; ok {
@@ -122,12 +129,14 @@ func (l *linter) hasUnknownEnforcer(p *policy, e *istio.Enforcement) bool {
 	return true
 }
 
-// notAtWaypoint reports the unplaced policies in one note: a folder for sidecars would be full of them.
+// reportNotAtWaypoint reports all policies with an unknown enforcer in a single
+// finding. One finding per policy would flood the output for a directory of
+// sidecar policies.
 func (l *linter) reportNotAtWaypoint(unplaced []*policy) {
 	if len(unplaced) == 0 {
 		return
 	}
-	const listed = 5 // enough to recognise which are meant
+	const listed = 5 // enough to recognize the policies
 	var names []string
 	http := ""
 	for i, p := range unplaced {
@@ -159,7 +168,9 @@ func (l *linter) reportNotAtWaypoint(unplaced []*policy) {
 			"add the Namespaces, Services, Gateways and workloads to the input")
 }
 
-// guardsWaypoint tells whether a policy by selector does what one behind a waypoint is for: it lets nobody in but waypoints.
+// allowsOnlyWaypoints reports whether p is an ALLOW policy that admits only the
+// identities of Gateways in the input. Admitting only the waypoint is the
+// legitimate purpose of a selector policy on pods behind a waypoint.
 func (l *linter) allowsOnlyWaypoints(p *policy) bool {
 	if !p.isAllow() || len(p.alternatives) == 0 {
 		return false
@@ -183,10 +194,11 @@ func (l *linter) allowsOnlyWaypoints(p *policy) bool {
 	return true
 }
 
-// reported tells whether a rule has a finding about the policy.
+// hasFinding reports whether the given lint rule has a finding for p.
 func (l *linter) hasFinding(p *policy, rule string) bool { return l.reportedRules[rule+" "+p.name()] }
 
-// targets looks at what targetRefs lead to.
+// checkTargetRefs checks that p's targetRefs have a supported kind and group
+// and refer to existing resources.
 func (l *linter) checkTargetRefs(p *policy, existing map[string][]string) {
 	refs, base := p.Spec.GetTargetRefs(), "spec.targetRefs"
 	if ref := p.Spec.GetTargetRef(); ref != nil && len(refs) == 0 {
@@ -218,7 +230,8 @@ func (l *linter) checkTargetRefs(p *policy, existing map[string][]string) {
 	}
 }
 
-// there lists the Services, ServiceEntries and Gateways of the input by kind.
+// targetNamesByKind returns the namespace/name of every Service, ServiceEntry
+// and Gateway in the input, grouped by kind.
 func (l *linter) targetNamesByKind() map[string][]string {
 	out := map[string][]string{}
 	for _, s := range l.set.Mesh.Services {
@@ -237,7 +250,9 @@ func (l *linter) checkTargetExists(p *policy, o istio.Object, field string, exis
 	}
 }
 
-// elsewhere tells whether a target that the input lacks may well live in another repository: the input is a part of a mesh, and no name in it is nearly that one.
+// mayBeDefinedElsewhere reports whether the missing target o is likely to be
+// defined in another repository. This is the case if the input describes only
+// part of a mesh and none of the existing names resembles o's.
 func (l *linter) mayBeDefinedElsewhere(o istio.Object, existing []string) bool {
 	return l.set.Mesh.Partial && !slices.ContainsFunc(existing, func(one string) bool {
 		namespace, name, _ := strings.Cut(one, "/")
@@ -247,8 +262,10 @@ func (l *linter) mayBeDefinedElsewhere(o istio.Object, existing []string) bool {
 	})
 }
 
-// missing says what is wrong with a target that the input does not have, if the input has others of its kind in the namespace, or this name in another one: else
-// what the policy is for lives in another repository.
+// describeMissingTarget returns the message and hint for a target o that is not
+// in the input. It returns empty strings unless the input has another resource
+// of that kind in the same namespace or with the same name. Without such a
+// resource, the target is assumed to be defined in another repository.
 func (l *linter) describeMissingTarget(kind, policy string, o istio.Object, existing []string) (text, hint string) {
 	if l.set.Service(o) != nil || o.Kind == "Gateway" && l.set.Gateway(o.Namespace, o.Name) != nil ||
 		!slices.ContainsFunc(existing, func(name string) bool {
@@ -256,7 +273,7 @@ func (l *linter) describeMissingTarget(kind, policy string, o istio.Object, exis
 		}) {
 		return "", ""
 	}
-	const listed = 10 // enough to recognise which are meant
+	const listed = 10 // enough to recognize the resources
 	names := existing[:min(len(existing), listed)]
 	if more := len(existing) - listed; more > 0 {
 		names = append(slices.Clone(names), fmt.Sprintf("%d more", more))
@@ -264,7 +281,9 @@ func (l *linter) describeMissingTarget(kind, policy string, o istio.Object, exis
 	hint = "check the name; the input contains " + strings.Join(names, ", ")
 	for _, name := range existing {
 		if strings.HasSuffix(name, "/"+o.Name) {
-			if kind == "AuthorizationPolicy" || l.mayShareNamespace(kind, policy, o) { // of policies package istio says it: target-other-namespace
+			// For AuthorizationPolicies, package istio reports this as
+			// target-other-namespace.
+			if kind == "AuthorizationPolicy" || l.mayShareNamespace(kind, policy, o) {
 				return "", ""
 			}
 			hint = fmt.Sprintf("it exists in another namespace (%s); a policy can only target resources in its own "+
@@ -274,19 +293,23 @@ func (l *linter) describeMissingTarget(kind, policy string, o istio.Object, exis
 	return fmt.Sprintf("%s %s/%s does not exist, so the policy applies to nothing", o.Kind, o.Namespace, o.Name), hint
 }
 
-// mayMove tells whether a policy and what it names may be in one namespace after all: an object that names none goes to whichever kubectl is told.
+// mayShareNamespace reports whether the policy with the given kind and name
+// could end up in the same namespace as its target o. An object without
+// metadata.namespace is created in the namespace that is passed to kubectl.
 func (l *linter) mayShareNamespace(kind, policy string, o istio.Object) bool {
 	return l.set.LacksNamespace(kind, policy) || l.set.LacksNamespace(o.Kind, o.Name)
 }
 
-// ofGateway tells whether a policy names a Gateway through which requests enter the mesh, where addresses are right. One that the input does not have is most likely
-// one: for a waypoint people name its Services.
+// targetsIngressGateway reports whether p targets a Gateway through which
+// requests enter the mesh and which therefore sees real client addresses. A
+// Gateway that is not in the input is assumed to be of this kind, because
+// policies for a waypoint usually target its Services.
 func (p *policy) targetsIngressGateway() bool {
 	return len(p.targetRefs) > 0 &&
 		slices.ContainsFunc(p.targets, func(t manifest.Target) bool { return t.Workload != nil })
 }
 
-// services looks at the ports of the Services that a policy targets.
+// checkServices checks p against the ports of the Services that it targets.
 func (l *linter) checkServices(p *policy) {
 	for i, ref := range p.targetRefs {
 		s := l.set.Service(ref)
@@ -300,7 +323,7 @@ func (l *linter) checkServices(p *policy) {
 	}
 }
 
-// portsOf reports ports that the Service does not have.
+// checkServicePorts reports ports in p that the Service s does not have.
 func (l *linter) checkServicePorts(p *policy, s *istio.Service) {
 	if len(p.targetRefs) != 1 || len(s.Ports) == 0 {
 		return
@@ -329,7 +352,8 @@ func (l *linter) checkServicePorts(p *policy, s *istio.Service) {
 	}
 }
 
-// dialled is the one port of a Service that leads to a port of its pods; "" if that is not known.
+// servicePortFor returns the port of s that routes to podPort. It returns "" if
+// that port is unknown or ambiguous.
 func (l *linter) servicePortFor(s *istio.Service, podPort string) string {
 	out := ""
 	for _, port := range s.Ports {
@@ -348,14 +372,15 @@ func (l *linter) servicePortFor(s *istio.Service, podPort string) string {
 	return out
 }
 
-// selected are the labels that a selector asks about.
+// labelsInSelector returns the labels whose keys occur in selector.
 func labelsInSelector(labels, selector map[string]string) map[string]string {
 	out := maps.Clone(labels)
 	maps.DeleteFunc(out, func(name, _ string) bool { _, inSelector := selector[name]; return !inSelector })
 	return out
 }
 
-// httpOnTCP reports rules with HTTP attributes that also stand for ports of the Service that are not HTTP.
+// checkHTTPOnTCPPort reports a rule of p that uses HTTP attributes and also
+// applies to a non-HTTP port of s.
 func (l *linter) checkHTTPOnTCPPort(p *policy, s *istio.Service) {
 	for i := range p.alternatives {
 		a := &p.alternatives[i]
@@ -394,7 +419,7 @@ func (l *linter) checkHTTPOnTCPPort(p *policy, s *istio.Service) {
 	}
 }
 
-// forPort reports whether an alternative can match on a port.
+// canMatchPort reports whether a can match a request to port.
 func canMatchPort(a *dnf.Alternative, port string) bool {
 	for _, t := range a.Constraints {
 		if t.Dimension.Kind == dnf.Port &&
@@ -405,10 +430,12 @@ func canMatchPort(a *dnf.Alternative, port string) bool {
 	return true
 }
 
-// addresses looks at the client's address, of which a waypoint knows little.
+// checkClientAddresses reports rules that match on the client's IP address at a
+// waypoint, where that address is unreliable.
 func (l *linter) checkClientAddresses(p *policy) {
 	if len(p.targetRefs) == 0 || p.targetsIngressGateway() {
-		return // ztunnels, sidecars and gateways see it
+		// ztunnels, sidecars and gateways see the client's real address.
+		return
 	}
 	alreadyReported := l.hasFinding(p, "ip-at-waypoint")
 	for _, t := range l.constraints(p) {
@@ -438,7 +465,9 @@ func (l *linter) checkClientAddresses(p *policy) {
 				1]; slices.ContainsFunc(l.constraints(p), func(o dnf.Constraint) bool {
 				return len(o.Values) > 0 && (o.Field == source+"principals" || o.Field == source+"serviceAccounts")
 			}) {
-				continue // it is believed of these clients alone
+				// The rule trusts X-Forwarded-For only from the listed
+				// identities.
+				continue
 			}
 			l.report(p, "forwarded-address", field, fmt.Sprintf("%s is read from X-Forwarded-For, which any client "+
 				"in the mesh can forge unless all traffic arrives through a gateway that overwrites the header",
@@ -449,7 +478,8 @@ func (l *linter) checkClientAddresses(p *policy) {
 	}
 }
 
-// custom looks at action CUSTOM.
+// checkCustomAction checks the provider and the fields of a policy with action
+// CUSTOM.
 func (l *linter) checkCustomAction(p *policy) {
 	if p.action() != securityv1beta1.AuthorizationPolicy_CUSTOM {
 		return
@@ -475,8 +505,9 @@ func (l *linter) checkCustomAction(p *policy) {
 				"rules are denied", name)
 			switch {
 			case len(l.set.MeshConfig.GetExtensionProviders()) == 0:
-				// Whoever installs the provider usually adds it to MeshConfig.
-			case len(l.set.UnbuiltKustomizations) > 0: // A patch may add it.
+				// The provider is usually added to MeshConfig when it is
+				// installed.
+			case len(l.set.UnbuiltKustomizations) > 0: // a kustomize patch may add the provider
 				l.reportWithSeverity(Info, p, "custom-provider", "spec.provider.name",
 					"The input may be incomplete: "+text, fix)
 			default:
@@ -497,7 +528,8 @@ func (l *linter) checkCustomAction(p *policy) {
 	}
 }
 
-// customProviders reports policies for one target that hand requests to different providers.
+// checkProviderConflicts reports CUSTOM policies that apply to the same target
+// but use different providers.
 func (l *linter) checkProviderConflicts() {
 	by := map[string][]*policy{} // by namespace
 	for _, p := range l.policies {
@@ -509,7 +541,7 @@ func (l *linter) checkProviderConflicts() {
 	for namespace, own := range by {
 		all := own
 		if namespace != root {
-			all = slices.Concat(own, by[root]) // those of the mesh hold here too
+			all = slices.Concat(own, by[root]) // mesh-wide policies apply here too
 		}
 		if !slices.ContainsFunc(all, func(o *policy) bool {
 			return o.Spec.GetProvider().GetName() != all[0].Spec.GetProvider().GetName()
@@ -532,8 +564,10 @@ func (l *linter) checkProviderConflicts() {
 	}
 }
 
-// foreignDomain reports principals of cluster.local where a ztunnel compares them: Envoy gets them under all names of the mesh's trust domain, a ztunnel as they
-// are written.
+// checkZtunnelTrustDomain reports cluster.local principals in a policy that
+// only ztunnel enforces, if the mesh has a different trust domain. Envoy
+// receives such principals expanded to all of the mesh's trust domains, but
+// ztunnel receives them as written.
 func (l *linter) checkZtunnelTrustDomain(p *policy, e *istio.Enforcement) {
 	domain := l.set.TrustDomains()[0]
 	if domain == "cluster.local" || !l.isZtunnelOnly(&p.Policy.Policy, e) {
@@ -555,7 +589,8 @@ func (l *linter) checkZtunnelTrustDomain(p *policy, e *istio.Enforcement) {
 	}
 }
 
-// ztunnelsAlone tells whether nobody else enforces a policy. Without its pods in the input their Namespace tells.
+// isZtunnelOnly reports whether only ztunnel enforces p. If the policy's pods
+// are not in the input, the data plane mode of its Namespace decides.
 func (l *linter) isZtunnelOnly(p *istio.Policy, e *istio.Enforcement) bool {
 	if len(e.By) > 0 {
 		return !slices.ContainsFunc(e.By, func(by istio.EnforcedBy) bool { return by.Enforcer != istio.ByZtunnel })
@@ -566,7 +601,8 @@ func (l *linter) isZtunnelOnly(p *istio.Policy, e *istio.Enforcement) bool {
 		!l.set.IsGateway(p.Namespace, labels) && !l.set.SelectsGateway(p.Namespace, labels)
 }
 
-// invalid compiles each policy for what it targets, as istiod would.
+// checkValidity validates the annotations of each policy and compiles the
+// policy for its target, as istiod would.
 func (l *linter) checkValidity() {
 	known := Rules()
 	for _, p := range l.policies {
@@ -585,12 +621,14 @@ func (l *linter) checkValidity() {
 			}
 		}
 		if p.hasError {
-			continue // said in better words
+			continue // already has a more specific error
 		}
 		one := p.Policy.Policy
 		t := l.target()
 		t.Gateway = istio.Object{Namespace: p.Namespace, Name: "waypoint"}
-		if (len(p.targetRefs) == 0 || targetsRoute(p.targetRefs[0])) && one.Spec != nil { // enforced by others, but the same rules of the API hold
+		// Waypoints do not enforce this policy, but the same API validation
+		// applies.
+		if (len(p.targetRefs) == 0 || targetsRoute(p.targetRefs[0])) && one.Spec != nil {
 			one.Spec = retargetToService(one.Spec, "any")
 			t.Objects = []istio.Object{{Kind: "Service", Namespace: p.Namespace, Name: "any"}}
 		} else if len(p.targetRefs) > 0 {

@@ -7,20 +7,28 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 )
 
-// keys find, among thousands of values, those that may cover another one. A value is kept by what it says plainly: all of its text, the text before or behind its
-// wildcard, or its range of addresses. Whoever covers a value then has one of few keys: a beginning, an end or a wider range of it, of a length that is there.
+// A patternIndex finds, among thousands of values, those that may cover a given
+// value. Each value is keyed by its literal part: the whole string, the part
+// before or after its wildcard, or its address range. A covering value can then
+// have only a few possible keys: a prefix, suffix or wider range of the covered
+// value, with a length that occurs in the index.
 type patternIndex struct {
-	keyLengths map[patternKey]bool // of the keys that were added; text is empty, and n the length
+	// keyLengths holds each key that was added, with its literal field cleared
+	// so that only the length remains.
+	keyLengths map[patternKey]bool
 }
 
 type patternKey struct {
 	dimension dnf.Dimension
-	matchKind byte // '=' all of a text, '<' its beginning, '>' its end, '/' a range
+	// matchKind is '=' for an exact string, '<' for a prefix, '>' for a suffix
+	// and '/' for an address range.
+	matchKind byte
 	length    int
 	literal   string
 }
 
-// add returns the key of a value; ok is false for one that covers nothing.
+// add records the key of the value v and returns it. It returns false if v
+// cannot cover any value.
 func (k *patternIndex) add(d dnf.Dimension, v string) (own patternKey, ok bool) {
 	if own, ok = patternKeyOf(d, v); ok {
 		if k.keyLengths == nil {
@@ -53,7 +61,7 @@ func isIPDimension(d dnf.Dimension) bool {
 	return d.Kind == dnf.SourceIP || d.Kind == dnf.RemoteIP || d.Kind == dnf.DestinationIP
 }
 
-// over calls f with each key that a value may have which covers v.
+// forEachCoveringKey calls f with each key that a value covering v could have.
 func (k *patternIndex) forEachCoveringKey(d dnf.Dimension, v string, f func(patternKey)) {
 	own, ok := patternKeyOf(d, v)
 	if !ok {
@@ -79,7 +87,7 @@ func (k *patternIndex) forEachCoveringKey(d dnf.Dimension, v string, f func(patt
 			f(patternKey{d, '>', n, own.literal[own.length-n:]})
 		}
 	}
-	if own.matchKind == '>' { // only a star covers the end of a text by its beginning
+	if own.matchKind == '>' { // "*" is the only prefix pattern that covers a suffix pattern.
 		f(patternKey{d, '<', 0, ""})
 	}
 }

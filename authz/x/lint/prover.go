@@ -13,18 +13,23 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// prover decides what can be proved of the patterns of a mesh. "No" always means "not proved".
+// A prover proves relations between the rules and patterns of policies in a
+// mesh, such as that one covers another. A false result always means "not
+// proved", not "disproved".
 type prover struct {
 	target       istio.Target
-	matcherCache map[string]dnf.Matcher // tests that were asked before
+	matcherCache map[string]dnf.Matcher // compiled constraints
 }
 
-// maxCompiled bounds what is remembered: policies that are compared with each other stand together.
+// maxCachedMatchers limits the size of a prover's cache. A small cache is
+// enough because policies that are compared with each other are adjacent in the
+// input.
 const maxCachedMatchers = 2000
 
 func newProver(t istio.Target) prover { return prover{t, map[string]dnf.Matcher{}} }
 
-// alternative reports whether whatever matches b matches a too.
+// coversAlternative reports whether every request that matches b also matches
+// a.
 func (pr prover) coversAlternative(a, b *dnf.Alternative) bool {
 	for i := range a.Constraints {
 		if !pr.isImplied(&a.Constraints[i], a, b) {
@@ -34,7 +39,8 @@ func (pr prover) coversAlternative(a, b *dnf.Alternative) bool {
 	return true
 }
 
-// implied reports whether everything that matches b passes the test t of a.
+// isImplied reports whether every request that matches b satisfies t, which is
+// a constraint of a.
 func (pr prover) isImplied(t *dnf.Constraint, a, b *dnf.Alternative) bool {
 	if len(t.Values) > 0 && !pr.anyConstraint(b, t.Dimension, func(o *dnf.Constraint) bool {
 		return len(o.Values) > 0 && allMatch(o.Values, func(v string) bool { return pr.anyValueCovers(t, a, o, b, v) })
@@ -62,7 +68,8 @@ func (pr prover) anyConstraint(b *dnf.Alternative, d dnf.Dimension, f func(*dnf.
 	return false
 }
 
-// oneCovers reports whether a value of test t covers the value v of test o.
+// anyValueCovers reports whether the values of constraint t cover the value v
+// of constraint o. The constraints belong to a and b, respectively.
 func (pr prover) anyValueCovers(
 	t *dnf.Constraint, a *dnf.Alternative, o *dnf.Constraint, b *dnf.Alternative, v string,
 ) bool {
@@ -72,7 +79,7 @@ func (pr prover) anyValueCovers(
 		}
 		if !strings.ContainsAny(v, "*{") &&
 			allMatch(t.Values, func(mine string) bool { return !strings.ContainsAny(mine, "*{") }) {
-			return false // neither has a wildcard, and they differ
+			return false // the values are literal and differ
 		}
 	}
 	if r := pr.exactRequests(o, v); r != nil {
@@ -85,7 +92,8 @@ func (pr prover) anyValueCovers(
 	}
 	switch canonicalField(t) {
 	case "principals":
-		return anyMatch(t.Values, func(mine string) bool { return mine == "*" }) // whoever has a namespace has an identity
+		// A client that has a namespace also has an identity, so "*" covers it.
+		return anyMatch(t.Values, func(mine string) bool { return mine == "*" })
 	case "namespaces":
 		return anyMatch(t.Values, func(mine string) bool {
 			return canonicalField(o) == "principals" && !strings.HasPrefix(v, "*") && !strings.Contains(mine, "*") &&
@@ -103,7 +111,8 @@ func accountNamespace(account string, a *dnf.Alternative) string {
 	return a.Policy().Namespace
 }
 
-// excludes reports whether nothing that the value v of o matches is matched by n, an exception of t.
+// avoidsException reports whether no request that matches v, a value of
+// constraint o, also matches n, a negated value of constraint t.
 func (pr prover) avoidsException(
 	t *dnf.Constraint, a *dnf.Alternative, o *dnf.Constraint, b *dnf.Alternative, n, v string,
 ) bool {
@@ -115,7 +124,8 @@ func (pr prover) avoidsException(
 	return sameValueSyntax(t, o, a, b) && pr.valuesDisjoint(t, n, o, v, a.Policy().Namespace)
 }
 
-// matches counts the requests that match one test of a; -1 when that cannot be told.
+// countMatches returns the number of requests that satisfy t, which is a
+// constraint of a. It returns -1 if t does not compile.
 func (pr prover) countMatches(t dnf.Constraint, a *dnf.Alternative, requests []*authz.Request) int {
 	key := fmt.Sprintf("%s %s %q %q", a.Policy().Namespace, t.Name, t.Values, t.NotValues)
 	m, known := pr.matcherCache[key]
@@ -138,7 +148,8 @@ func (pr prover) countMatches(t dnf.Constraint, a *dnf.Alternative, requests []*
 	return n
 }
 
-// form is the way in which a test is written: principals, or a condition on source.principal, are the same.
+// canonicalField returns the name of t, with condition keys mapped to the
+// equivalent source field. For example, source.principal becomes "principals".
 func canonicalField(t *dnf.Constraint) string {
 	switch t.Name {
 	case "source.principal":
@@ -155,19 +166,22 @@ func canonicalField(t *dnf.Constraint) string {
 	return t.Name
 }
 
-// sameForm reports whether values of two tests mean the same when they are written the same.
+// sameValueSyntax reports whether a value has the same meaning in constraint t
+// of a as in constraint o of b.
 func sameValueSyntax(t, o *dnf.Constraint, a, b *dnf.Alternative) bool {
 	switch t.Dimension.Kind {
 	case dnf.Source, dnf.Token:
 		return canonicalField(t) == canonicalField(o) &&
 			(canonicalField(t) != "serviceAccounts" || a.Policy().Namespace == b.Policy().Namespace)
-	case dnf.Path, dnf.Method, dnf.Host: // request.headers[:path] is compared with the query
+	case dnf.Path, dnf.Method, dnf.Host:
+		// Unlike paths, request.headers[:path] includes the query string.
 		return t.Name == o.Name
 	}
 	return true
 }
 
-// single reports whether a request has at most one value of the dimension. A header may come twice, a claim be a list.
+// isSingleValued reports whether a request has at most one value for d. For
+// example, a header can be repeated and a claim can be a list.
 func isSingleValued(d dnf.Dimension) bool {
 	switch d.Kind {
 	case dnf.Header, dnf.Claim, dnf.Metadata, dnf.Unknown:
@@ -176,8 +190,10 @@ func isSingleValued(d dnf.Dimension) bool {
 	return true
 }
 
-// concrete are requests with every value that a test value without wildcards matches: more than one for a principal, which
-// stands for all of the mesh's trust domains. It is nil where these are not known.
+// exactRequests returns one request for each attribute value that v, a value of
+// t without wildcards, matches. A principal yields several requests because it
+// is expanded to all of the mesh's trust domains. The result is nil if the
+// matching values cannot be enumerated.
 func (pr prover) exactRequests(t *dnf.Constraint, v string) []*authz.Request {
 	if strings.ContainsAny(v, "*{") || v == "" {
 		return nil
@@ -199,7 +215,9 @@ func (pr prover) exactRequests(t *dnf.Constraint, v string) []*authz.Request {
 		queries[0].Claims = map[string]any{"iss": v[:i], "sub": v[i+1:]}
 	case "methods":
 		queries[0].Method = v
-	default: // a path is also compared with its query, a host in any case
+	default:
+		// Other values cannot be enumerated: a path matches with any query
+		// string, and a host matches in any case.
 		return nil
 	}
 	var out []*authz.Request
@@ -213,7 +231,8 @@ func (pr prover) exactRequests(t *dnf.Constraint, v string) []*authz.Request {
 	return out
 }
 
-// aliases of a principal, as istiod writes them out: only those of five parts.
+// principalAliases returns the principal v in each of the mesh's trust domains.
+// Like istiod, it expands only principals that have five segments.
 func (pr prover) principalAliases(v string) []string {
 	domain, rest, _ := strings.Cut(v, "/")
 	if strings.Count(v, "/") != 4 || strings.Contains(domain, "*") ||
@@ -230,7 +249,8 @@ func (pr prover) principalAliases(v string) []string {
 	return out
 }
 
-// forms are the values that a test value stands for in policies of a namespace.
+// expandValue returns the fully qualified values that v, a value of t,
+// represents in a policy in namespace.
 func (pr prover) expandValue(t *dnf.Constraint, v, namespace string) []string {
 	switch canonicalField(t) {
 	case "principals":
@@ -243,7 +263,8 @@ func (pr prover) expandValue(t *dnf.Constraint, v, namespace string) []string {
 	return []string{v}
 }
 
-// covers reports whether the value x of t matches whatever the value y of o matches. The tests are of the same form.
+// valueCovers reports whether the value x of t matches everything that the
+// value y of o matches. The constraints must have the same value syntax.
 func (pr prover) valueCovers(t *dnf.Constraint, x string, o *dnf.Constraint, y, namespace string) bool {
 	return allMatch(pr.expandValue(o, y, namespace), func(w string) bool {
 		return anyMatch(pr.expandValue(t, x, namespace), func(v string) bool {
@@ -252,7 +273,8 @@ func (pr prover) valueCovers(t *dnf.Constraint, x string, o *dnf.Constraint, y, 
 	})
 }
 
-// disjoint reports whether nothing matches both values. The tests are of the same form.
+// valuesDisjoint reports whether nothing matches both the value x of t and the
+// value y of o. The constraints must have the same value syntax.
 func (pr prover) valuesDisjoint(t *dnf.Constraint, x string, o *dnf.Constraint, y, namespace string) bool {
 	return allMatch(pr.expandValue(o, y, namespace), func(w string) bool {
 		return allMatch(pr.expandValue(t, x, namespace), func(v string) bool {
@@ -261,7 +283,8 @@ func (pr prover) valuesDisjoint(t *dnf.Constraint, x string, o *dnf.Constraint, 
 	})
 }
 
-// covers reports whether the pattern a matches whatever b matches.
+// patternCovers reports whether the pattern a matches every value of dimension
+// d that the pattern b matches.
 func patternCovers(d dnf.Dimension, a, b string) bool {
 	switch d.Kind {
 	case dnf.SourceIP, dnf.RemoteIP, dnf.DestinationIP:
@@ -272,7 +295,8 @@ func patternCovers(d dnf.Dimension, a, b string) bool {
 	case dnf.Host:
 		a, b = strings.ToLower(a), strings.ToLower(b)
 	case dnf.Source, dnf.Token:
-		if strings.Count(a, "*") == 1 && strings.Contains(strings.Trim(a, "*"), "*") { // of namespaces
+		// Inner wildcard, as in namespaces.
+		if strings.Count(a, "*") == 1 && strings.Contains(strings.Trim(a, "*"), "*") {
 			return a == b
 		}
 	}
@@ -298,7 +322,8 @@ func patternCovers(d dnf.Dimension, a, b string) bool {
 	return false
 }
 
-// covered reports whether a template matches a path without wildcards.
+// templateMatches reports whether a path template matches path. It returns
+// false if path contains wildcards.
 func templateMatches(template, path string) bool {
 	if strings.ContainsAny(path, "*{") {
 		return false
@@ -307,7 +332,8 @@ func templateMatches(template, path string) bool {
 	return err == nil && t.Match(path)
 }
 
-// disjoint reports whether no value matches both patterns.
+// patternsDisjoint reports whether no value of dimension d matches both of the
+// patterns a and b.
 func patternsDisjoint(d dnf.Dimension, a, b string) bool {
 	switch d.Kind {
 	case dnf.SourceIP, dnf.RemoteIP, dnf.DestinationIP:

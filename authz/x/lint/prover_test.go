@@ -14,8 +14,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/witness"
 )
 
-// What the prover says is true: of two rules made at random, none that is said to be covered matches a request that the other
-// does not match, and none that is said to contradict itself matches any. Requests made from their constants are the judges.
+// TestProverIsSound checks the prover's results for random pairs of rules
+// against requests generated from their constants. A covered rule must not
+// match a request that the covering rule does not match, and a contradictory
+// rule must match no request.
 func TestProverIsSound(t *testing.T) {
 	r := rand.New(rand.NewPCG(11, 12))
 	pr := newProver(istio.Target{TrustDomains: []string{"cluster.local", "old.example"}})
@@ -27,7 +29,7 @@ func TestProverIsSound(t *testing.T) {
 		if r.IntN(2) == 0 {
 			p.Spec.Rules[0] = loosenRule(r, p.Spec.Rules[1])
 		}
-		if r.IntN(3) == 0 { // a DENY matches what is uncertain as well
+		if r.IntN(3) == 0 { // DENY also matches uncertain attributes
 			p.Spec.Action = securityv1beta1.AuthorizationPolicy_DENY
 		}
 		all := dnf.Expand([]istio.Policy{p})
@@ -43,7 +45,8 @@ func TestProverIsSound(t *testing.T) {
 		found, err := witness.Generate([]istio.Policy{p},
 			witness.Options{Target: pr.target, PathOptions: pathnorm.Base, Limit: 3000})
 		if err != nil {
-			continue // identities written in two ways that do not go together
+			// The rule combines incompatible ways of specifying identities.
+			continue
 		}
 		ma, errA := a.Matcher(pr.target)
 		mb, errB := b.Matcher(pr.target)
@@ -75,7 +78,8 @@ func TestProverIsSound(t *testing.T) {
 	}
 }
 
-// vocabulary of small size, so that rules meet.
+// fieldValues lists the values from which random rules are built. It is small
+// so that rules often overlap.
 var fieldValues = map[string][]string{
 	"principals": {
 		"*", "cluster.local/ns/a/sa/x", "cluster.local/ns/a/*", "cluster.local/ns/ab/sa/x", "*/sa/x",
@@ -103,11 +107,12 @@ var conditionValues = map[string][]string{
 	"connection.sni":              {"h", "*.h", "*"},
 }
 
-// loosened is a rule with some fields left out and some values replaced, most of which makes it match more.
+// loosenRule returns a copy of rule with some fields removed and some values
+// replaced. The copy usually matches more requests.
 func loosenRule(r *rand.Rand, rule *securityv1beta1.Rule) *securityv1beta1.Rule {
 	out := proto.Clone(rule).(*securityv1beta1.Rule)
 	change := func(m protoreflect.Message) {
-		for i := range m.Descriptor().Fields().Len() { // in a fixed order, which Range does not have
+		for i := range m.Descriptor().Fields().Len() { // unlike Range, in a fixed order
 			f := m.Descriptor().Fields().Get(i)
 			if !m.Has(f) {
 				continue

@@ -1,7 +1,8 @@
 package lint
 
-// Rules lists what is looked for. The names are stable. Those after custom-field are traps that package istio finds, of who
-// enforces a policy.
+// Rules returns all lint rules. Their IDs are stable. The rules after
+// custom-field concern which proxies enforce a policy and correspond to the
+// pitfalls that package istio finds.
 func Rules() []Rule {
 	return []Rule{
 		{"invalid", Error, "istiod would reject the policy"},

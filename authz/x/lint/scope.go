@@ -6,10 +6,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// peers are the policies of one kind that are attached in one way, in the order of the input, with what each of them matches.
+// A policyGroup holds, in input order, the policies that have the same action
+// key and are attached to the same scope.
 type policyGroup struct {
 	policies []*policy
-	index    *coverIndex // made when it is asked for
+	index    *coverIndex // built on first use
 }
 
 type policyGroupKey struct {
@@ -17,7 +18,10 @@ type policyGroupKey struct {
 	actionKey string
 }
 
-// over are the lists in which all policies of a kind are that hold wherever p does, itself among them. They have others too; see within.
+// enclosingGroups returns groups that together contain every policy that has
+// the action key kind and applies wherever p does, including p itself if its
+// key matches. The groups can contain other policies too; use isWithinScopeOf
+// to filter them.
 func (l *linter) enclosingGroups(p *policy, kind string) []*policyGroup {
 	if len(p.targets) == 0 {
 		return nil
@@ -43,7 +47,7 @@ func (l *linter) enclosingGroups(p *policy, kind string) []*policyGroup {
 	return out
 }
 
-// within reports whether o holds wherever p does.
+// isWithinScopeOf reports whether o applies wherever p does.
 func (p *policy) isWithinScopeOf(o *policy) bool {
 	if p == o {
 		return true
@@ -56,10 +60,12 @@ func (p *policy) isWithinScopeOf(o *policy) bool {
 	return len(p.targets) > 0
 }
 
-// kindOf tells apart policies of which none makes another one superfluous.
+// actionKeyOf returns a key made of p's action, dry-run flag and provider. A
+// policy can make another one redundant only if their keys are equal.
 func actionKeyOf(p *policy) string {
 	return fmt.Sprint(p.action(), " ", p.dryRun, " ", p.Spec.GetProvider().GetName())
 }
 
-// denying is the kind of the policies that come before those that allow.
+// denyActionKey is the action key of enforced DENY policies, which take
+// precedence over ALLOW policies.
 const denyActionKey = "DENY false "

@@ -35,7 +35,8 @@ metadata: {name: direct, namespace: shop, labels: {istio.io/use-waypoint: none}}
 spec: {selector: {app: direct}, ports: [{name: http, port: 80}]}
 `
 
-// Of a repository with examples nobody is told to remove a rule because of a policy of another example.
+// TestSeparateExamplesDoNotShadow verifies that, in a repository of examples,
+// lint does not advise removing a rule because of a policy in another example.
 func TestSeparateExamplesDoNotShadow(t *testing.T) {
 	policy := func(name string) string {
 		return "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: " + name +
@@ -56,7 +57,8 @@ func TestSeparateExamplesDoNotShadow(t *testing.T) {
 	}
 }
 
-// A rule is shadowed by one of a policy that holds for more, if that holds for all that the first is for.
+// TestShadowedAcrossScopes verifies that a rule is shadowed by a rule of
+// another policy only if that policy applies to all targets of the first.
 func TestShadowedAcrossScopes(t *testing.T) {
 	service := func(name string) string { return `targetRefs: [{kind: Service, group: "", name: ` + name + `}]` }
 	gateway := func(name string) string {

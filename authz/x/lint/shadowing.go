@@ -14,7 +14,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/witness"
 )
 
-// reach looks for rules that can never make a difference.
+// checkShadowing reports rules that can never affect a decision.
 func (l *linter) checkShadowing() {
 	pr := newProver(l.target())
 	type ruleRef struct {
@@ -22,7 +22,7 @@ func (l *linter) checkShadowing() {
 		rule int
 	}
 	var open []ruleRef
-	redundant := map[ruleRef]bool{} // rules without an effect
+	redundant := map[ruleRef]bool{} // rules proved to have no effect
 	for i, p := range l.policies {
 		for rule := range p.Spec.GetRules() {
 			mine := p.ruleAlternatives(rule)
@@ -49,10 +49,11 @@ func (l *linter) checkShadowing() {
 			return redundant[ruleRef{p, rule}]
 		})
 	}
-	l.sampleCache = map[string]*requestSample{} // they are large
+	l.sampleCache = map[string]*requestSample{} // release the samples, which are large
 }
 
-// of are the alternatives of one rule.
+// ruleAlternatives returns the alternatives of the rule of p with the given
+// index.
 func (p *policy) ruleAlternatives(rule int) []*dnf.Alternative {
 	var out []*dnf.Alternative
 	for i := range p.alternatives {
@@ -63,8 +64,9 @@ func (p *policy) ruleAlternatives(rule int) []*dnf.Alternative {
 	return out
 }
 
-// shadowed reports a rule of which each alternative is covered by one of another rule. Of two rules that cover each other the
-// later one is reported.
+// checkShadowedRule reports a rule if each of its alternatives is covered by an
+// alternative of another rule, and returns whether that is the case. If two
+// rules cover each other, only the later one is reported.
 func (l *linter) checkShadowedRule(pr prover, index, rule int, mine []*dnf.Alternative) bool {
 	p := l.policies[index]
 	by, apart, others, opened := "", false, false, false
@@ -91,7 +93,8 @@ func (l *linter) checkShadowedRule(pr prover, index, rule int, mine []*dnf.Alter
 			by = found
 		}
 	}
-	if opened { // The rule mesh-wide-allow-all reports the cause once.
+	// The lint rule mesh-wide-allow-all reports the cause once.
+	if opened {
 		return true
 	}
 	at := fmt.Sprintf("spec.rules[%d]", rule)
@@ -104,21 +107,26 @@ func (l *linter) checkShadowedRule(pr prover, index, rule int, mine []*dnf.Alter
 	}
 	reported := l.report(p, "shadowed-rule", at, text, "narrow "+by+" if it matches more than intended; otherwise "+
 		"remove this rule")
-	if !others { // without the rule, whoever takes away the other policy one day would lock people out
+	// Offer removal only if the covering rule is in the same policy. Otherwise,
+	// deleting the other policy later would lock clients out.
+	if !others {
 		l.proposeEdit(reported, p, at)
 	}
 	return true
 }
 
-// ifBoth begins a finding about two policies that need not be applied together.
+// ifBothAppliedPrefix starts the message of a finding about two policies that
+// are not necessarily applied together.
 const ifBothAppliedPrefix = "If both policies are applied: "
 
-// apart tells whether two policies need not be applied together.
+// inSeparateExamples reports whether p and o belong to different examples and
+// so are not necessarily applied together.
 func (l *linter) inSeparateExamples(p, o *policy) bool {
 	return l.separateExamples && filepath.Dir(p.PlaceOf("").File) != filepath.Dir(o.PlaceOf("").File)
 }
 
-// deniedBefore reports an ALLOW rule of which a DENY covers every alternative.
+// checkDenyCoversAllow reports an ALLOW rule if each of its alternatives is
+// covered by a DENY rule, and returns whether that is the case.
 func (l *linter) checkDenyCoversAllow(pr prover, p *policy, rule int, mine []*dnf.Alternative) bool {
 	if !p.isAllow() {
 		return false
@@ -149,22 +157,31 @@ func (l *linter) checkDenyCoversAllow(pr prover, p *policy, rule int, mine []*dn
 	return true
 }
 
-// The search for a request that shows a rule's effect is bounded.
+// These constants limit the search for a request that shows that a rule has an
+// effect.
 const (
-	quickSampleSize         = 60   // requests, which are enough for most rules
+	quickSampleSize         = 60   // requests; enough for most rules
 	fullSampleSize          = 3000 // requests
-	maxComparedAlternatives = 300  // alternatives
-	maxSearches             = 150  // companies for which requests are made, at some ten milliseconds each; rules of those after them are not looked at
-	maxCachedSamples        = 24   // companies of which the requests are remembered: those of a namespace, whose policies come one after another
+	maxComparedAlternatives = 300  // per group of compared policies
+	// maxSearches limits the number of request samples that are generated, at
+	// tens of milliseconds each. Rules that would need further samples are not
+	// checked.
+	maxSearches = 150
+	// maxCachedSamples limits the number of cached request samples. It is
+	// enough for one namespace, whose policies are adjacent in the input.
+	maxCachedSamples = 24
 )
 
-// company is policies that count together, with requests made from their constants.
+// A requestSample holds requests generated from the constants of policies that
+// apply together, and matchers for the rules of those policies.
 type requestSample struct {
 	requests []*authz.Request
 	matchers []ruleMatcher
 }
 
-// covering are the alternatives of a kind that apply wherever p does and may cover one of it, in the order of the input.
+// coverCandidates returns, in input order, the alternatives that may cover a,
+// which is an alternative of p. It considers the policies that have the action
+// key kind and apply wherever p does.
 func (l *linter) coverCandidates(p *policy, kind string, a *dnf.Alternative) []coverCandidate {
 	var out []coverCandidate
 	for _, peers := range l.enclosingGroups(p, kind) {
@@ -189,8 +206,9 @@ type ruleMatcher struct {
 	rule   int
 }
 
-// perhapsShadowed asks requests made from the constants whether the rule ever makes a difference beside the others that are not
-// gone.
+// checkPossiblyShadowed reports a rule of p if every generated request that
+// matches it also matches another rule. Rules for which redundant returns true
+// are ignored.
 func (l *linter) checkPossiblyShadowed(pr prover, p *policy, rule int, redundant func(*policy, int) bool) {
 	if l.severity["perhaps-shadowed"] == "" {
 		return
@@ -199,7 +217,8 @@ func (l *linter) checkPossiblyShadowed(pr prover, p *policy, rule int, redundant
 	if members == nil || pr.isDisjointFromOtherRules(p, rule, members, redundant) {
 		return
 	}
-	// Most rules show with the first few requests; the others are worth a search, of which there is time for some.
+	// A small sample shows the effect of most rules. The others need a full
+	// search, and there is time for only a limited number of those.
 	c := l.sampleRequests(members, quickSampleSize)
 	if c == nil {
 		return
@@ -218,7 +237,9 @@ func (l *linter) checkPossiblyShadowed(pr prover, p *policy, rule int, redundant
 	}
 }
 
-// difference tells whether a request was found that only this rule matches, and else how many it matches.
+// findExclusiveMatch reports whether a request in the sample matches the given
+// rule of p and no other rule. If there is no such request, matched is the
+// number of requests that the rule matches.
 func (c *requestSample) findExclusiveMatch(
 	p *policy, rule int, redundant func(*policy, int) bool,
 ) (matters bool, matched int) {
@@ -241,7 +262,8 @@ func (c *requestSample) findExclusiveMatch(
 	return false, matched
 }
 
-// apartFromAll proves for one alternative of a rule that no other rule matches any of its requests.
+// isDisjointFromOtherRules reports whether the given rule of p has an
+// alternative that provably shares no request with any other rule of members.
 func (pr prover) isDisjointFromOtherRules(
 	p *policy, rule int, members []*policy, redundant func(*policy, int) bool,
 ) bool {
@@ -258,7 +280,8 @@ func (pr prover) isDisjointFromOtherRules(
 	})
 }
 
-// separate proves that no request matches both: by one attribute, of which they want different values.
+// alternativesDisjoint reports whether a and b require different values for
+// some attribute, which proves that no request matches both.
 func (pr prover) alternativesDisjoint(a, b *dnf.Alternative) bool {
 	for i := range a.Constraints {
 		t := &a.Constraints[i]
@@ -285,8 +308,9 @@ func (pr prover) alternativesDisjoint(a, b *dnf.Alternative) bool {
 	return false
 }
 
-// companyOf finds the policies of the same action that apply wherever p does; nil if p is alone with one rule, or they are too
-// many.
+// peerPolicies returns the policies that have the same action as p and apply
+// wherever p does, including p. It returns nil if they have fewer than two
+// alternatives in total, or too many to compare.
 func (l *linter) peerPolicies(p *policy) []*policy {
 	var out []*policy
 	alternatives := 0
@@ -296,7 +320,9 @@ func (l *linter) peerPolicies(p *policy) []*policy {
 				continue
 			}
 			if alternatives += len(o.alternatives); alternatives > maxComparedAlternatives {
-				return nil // at once: of thousands of policies each asks
+				// Return early, because this is called for each of possibly
+				// thousands of policies.
+				return nil
 			}
 			out = append(out, o)
 		}
@@ -308,7 +334,9 @@ func (l *linter) peerPolicies(p *policy) []*policy {
 	return out
 }
 
-// company makes requests of the policies' constants, up to a limit, and what to ask them.
+// sampleRequests generates up to limit requests from the constants in members
+// and compiles a matcher for each alternative. It returns nil if the policies
+// do not compile or maxSearches is exceeded.
 func (l *linter) sampleRequests(members []*policy, limit int) *requestSample {
 	indexes := strconv.AppendInt(nil, int64(limit), 10)
 	var same []istio.Policy
@@ -326,7 +354,9 @@ func (l *linter) sampleRequests(members []*policy, limit int) *requestSample {
 	if l.searchCount++; l.searchCount > maxSearches {
 		return nil
 	}
-	l.sampleCache[key] = nil // of policies that do not compile, which is reported
+	// The entry stays nil if the policies do not compile, which is reported
+	// elsewhere.
+	l.sampleCache[key] = nil
 	found, err := witness.Generate(same, witness.Options{Target: l.target(), PathOptions: l.pathOptions, Limit: limit})
 	if err != nil {
 		return nil

@@ -11,7 +11,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 )
 
-// structure looks at how the rules of each policy are put together.
+// checkStructure checks how the rules of each policy are composed.
 func (l *linter) checkStructure() {
 	for _, p := range l.policies {
 		rules := p.Spec.GetRules()
@@ -32,7 +32,8 @@ func (l *linter) checkStructure() {
 	}
 }
 
-// action looks at a policy that says one thing by its name and another by its action.
+// checkAction reports an AUDIT policy, and a policy whose name suggests DENY
+// while its action defaults to ALLOW.
 func (l *linter) checkAction(p *policy) {
 	switch {
 	case p.action() == securityv1beta1.AuthorizationPolicy_AUDIT:
@@ -46,7 +47,10 @@ func (l *linter) checkAction(p *policy) {
 	}
 }
 
-// saysDeny tells whether the name says that what the rules match is denied. Deny-all-but-web and deny-unauthenticated name what they do not match.
+// nameImpliesDeny reports whether p's name suggests that the requests matching
+// its rules are denied. It returns false for names such as deny-all-but-web and
+// deny-unauthenticated, which describe the requests that the rules do not
+// match.
 func (p *policy) nameImpliesDeny() bool {
 	words := strings.FieldsFunc(p.Name, func(r rune) bool { return r == '-' || r == '.' || r == '_' })
 	has := func(some string) bool {
@@ -63,7 +67,9 @@ func (p *policy) nameImpliesDeny() bool {
 			"unauthenticated unauthorized unauthorised anonymous unknown"))
 }
 
-// dashes looks for a rule that fell apart: neighbours that have no part in common.
+// checkSplitRules reports a rule that an extra YAML dash has probably split in
+// two. The symptom is a pair of adjacent rules that have none of the sections
+// from, to and when in common.
 func (l *linter) checkSplitRules(p *policy) {
 	rules := p.Spec.GetRules()
 	for i := 0; i+1 < len(rules); i++ {
@@ -74,10 +80,12 @@ func (l *linter) checkSplitRules(p *policy) {
 			continue
 		}
 		if p.isAllow() && (isPublicEndpointRule(rules[i]) || isPublicEndpointRule(rules[i+1])) {
-			continue // a client, and what everybody may ask for
+			// One rule admits a client and the other exposes public endpoints.
+			continue
 		}
 		if p.HasComment(fmt.Sprintf("spec.rules[%d]", i+1)) {
-			continue // whoever explains a rule by itself means one
+			// A rule that has its own comment is meant to be separate.
+			continue
 		}
 		l.report(p, "rules-or-trap", fmt.Sprintf("spec.rules[%d]", i+1),
 			fmt.Sprintf("a request only has to match one of these two rules: rules[%d] %s; rules[%d] %s", i,
@@ -87,16 +95,20 @@ func (l *linter) checkSplitRules(p *policy) {
 	}
 }
 
-// publicWords are words in paths that everybody may ask for: probes, logins, what browsers fetch by themselves.
+// publicPathPattern matches paths that are usually open to all clients, such as
+// probes, logins and resources that browsers fetch automatically.
 var publicPathPattern = regexp.MustCompile(
 	`(?i)(^|[/._-])(public|health|healthz|healthcheck|healthy|live|livez|liveness|alive|ready|readyz|readiness|startup|ping|status|version|metrics|` +
 		`actuator|prometheus|stats|heartbeat|probe|probes|healthchecks|isalive|index|manifest|acme-challenge|` +
 		`login|logout|signin|signup|register|auth|oauth|oauth2|sso|saml|callback|token|dex|well-known|jwks|keys|static|assets|css|js|img|images|fonts|favicon|robots|sitemap|docs|swagger|openapi|webhook|webhooks|hooks)([/._*-]|$)`)
 
-// scraped are the ports of Istio's probes and metrics, and those that Prometheus's exporters mostly have. Who scrapes them is seldom in the mesh.
+// scrapePorts lists the ports of Istio's probes and metrics and the usual ports
+// of Prometheus exporters. Their clients are rarely in the mesh.
 const scrapePorts = "15014 15020 15021 15090 9090 9091 9100 9102 9464"
 
-// public tells whether a rule is for such paths mostly, or for what browsers ask before they send a request of another site (CORS), without any token.
+// isPublicEndpointRule reports whether r has only to entries, each of which
+// covers mostly public paths, only scrape ports, or CORS preflight requests.
+// Browsers send preflight requests without a token.
 func isPublicEndpointRule(r *securityv1beta1.Rule) bool {
 	if len(r.GetFrom()) > 0 || len(r.GetWhen()) > 0 || len(r.GetTo()) == 0 {
 		return false
@@ -121,7 +133,8 @@ func isPublicEndpointRule(r *securityv1beta1.Rule) bool {
 	})
 }
 
-// alone says what a rule of these parts does.
+// describePartialRule returns a message fragment that describes the effect of a
+// rule of p that has only the sections listed in parts.
 func (p *policy) describePartialRule(parts string) string {
 	verb := map[bool]string{true: "allows", false: "denies"}[p.isAllow()]
 	if !p.isAllow() && !p.isDeny() {
@@ -141,7 +154,8 @@ func (p *policy) describePartialRule(parts string) string {
 		"checking the conditions of the other rule"
 }
 
-// parts says which of from, to and when a rule has.
+// ruleSections returns which of "from", "to" and "when" r has, separated by
+// spaces.
 func ruleSections(r *securityv1beta1.Rule) string {
 	var out []string
 	if len(r.GetFrom()) > 0 {
@@ -156,7 +170,8 @@ func ruleSections(r *securityv1beta1.Rule) string {
 	return strings.Join(out, " ")
 }
 
-// onlyExceptions looks for an alternative of an ALLOW that names nothing that it allows.
+// checkOnlyExceptions reports rule i of an ALLOW policy if one of its
+// alternatives has only negative fields.
 func (l *linter) checkOnlyExceptions(p *policy, i int) {
 	if !p.isAllow() {
 		return
@@ -164,7 +179,9 @@ func (l *linter) checkOnlyExceptions(p *policy, i int) {
 	for _, a := range p.alternatives {
 		if a.RuleIndex != i || len(a.Constraints) == 0 || slices.ContainsFunc(a.Constraints,
 			func(t dnf.Constraint) bool { return len(t.Values) > 0 || slices.Equal(t.NotValues, []string{"*"}) }) {
-			continue // that a request has no token, or no such header, is something that is said of it
+			// Negating "*" requires that the token or header is absent, which
+			// counts as a positive condition.
+			continue
 		}
 		if !slices.ContainsFunc(a.Constraints, func(t dnf.Constraint) bool { return !p.hasRulesForExceptions(&t) }) {
 			continue
@@ -185,7 +202,9 @@ func (l *linter) checkOnlyExceptions(p *policy, i int) {
 	}
 }
 
-// takesUp tells whether other rules say who may have what a test excepts. Then its author has thought of both sides.
+// hasRulesForExceptions reports whether every value that t excludes is listed
+// as a positive value elsewhere in p. If so, the author has considered both
+// cases.
 func (p *policy) hasRulesForExceptions(t *dnf.Constraint) bool {
 	return allMatch(t.NotValues, func(v string) bool {
 		return slices.ContainsFunc(p.alternatives, func(a dnf.Alternative) bool {
@@ -196,7 +215,7 @@ func (p *policy) hasRulesForExceptions(t *dnf.Constraint) bool {
 	})
 }
 
-// contradictions looks for alternatives that no request matches.
+// checkContradictions reports the alternatives of p that no request can match.
 func (l *linter) checkContradictions(p *policy) {
 	pr := newProver(l.target())
 	for i := range p.alternatives {
@@ -209,7 +228,8 @@ func (l *linter) checkContradictions(p *policy) {
 	}
 }
 
-// contradiction says why nothing can match.
+// findContradiction returns the reason why no request can match a, and the
+// field that causes it. It returns empty strings if it finds no contradiction.
 func (pr prover) findContradiction(a *dnf.Alternative) (reason, field string) {
 	for i := range a.Constraints {
 		t := &a.Constraints[i]
@@ -244,7 +264,9 @@ func negativeFieldName(t *dnf.Constraint) string {
 	return t.NotField[strings.LastIndexByte(t.NotField, '.')+1:]
 }
 
-// excluded reports whether the one identity v is excluded by n of another form: a principal by its namespace.
+// isValueExcluded reports whether the exact value v of t is excluded by the
+// negated value n of o, which may be a different field. For example,
+// notNamespaces can exclude a principal.
 func (pr prover) isValueExcluded(t, o *dnf.Constraint, a *dnf.Alternative, n, v string) bool {
 	r := pr.exactRequests(t, v)
 	if r == nil {
@@ -255,7 +277,8 @@ func (pr prover) isValueExcluded(t, o *dnf.Constraint, a *dnf.Alternative, n, v 
 	return pr.countMatches(only, a, r) == len(r)
 }
 
-// apart reports whether no value passes both tests.
+// constraintsDisjoint reports whether no attribute value matches the positive
+// values of both t and o.
 func (pr prover) constraintsDisjoint(t, o *dnf.Constraint, a *dnf.Alternative) bool {
 	return allMatch(t.Values, func(v string) bool {
 		return allMatch(o.Values, func(w string) bool {
@@ -272,7 +295,8 @@ func (pr prover) constraintsDisjoint(t, o *dnf.Constraint, a *dnf.Alternative) b
 	})
 }
 
-// duplicates looks for values that others of their list cover.
+// checkDuplicateValues reports values that are covered by another value in the
+// same list.
 func (l *linter) checkDuplicateValues(p *policy, d dnf.Dimension, values []string, field string) {
 	if len(values) < 2 {
 		return
@@ -285,7 +309,7 @@ func (l *linter) checkDuplicateValues(p *policy, d dnf.Dimension, values []strin
 		}
 	}
 	for i, v := range values {
-		by := len(values) // the first that covers it
+		by := len(values) // index of the first value that covers v
 		index.forEachCoveringKey(d, v, func(k patternKey) {
 			for _, j := range places[k] {
 				if j >= by {
@@ -308,9 +332,10 @@ func (l *linter) checkDuplicateValues(p *policy, d dnf.Dimension, values []strin
 	}
 }
 
-// addUp looks for ALLOW policies of one target of which one says only who and another only what.
+// checkAdditiveAllows reports pairs of ALLOW policies for the same target in
+// which one restricts only the clients and the other only the operations.
 func (l *linter) checkAdditiveAllows() {
-	const listed = 5 // others for each policy
+	const listed = 5 // maximum findings per policy
 	only := map[*policyGroup]map[string][]*policy{}
 	for _, p := range l.policies {
 		mine := p.soleSection()
@@ -343,7 +368,8 @@ func (l *linter) checkAdditiveAllows() {
 	}
 }
 
-// only says that all rules have from alone or to alone.
+// soleSection returns "from" or "to" if every rule of p has only that section.
+// Otherwise it returns "".
 func (p *policy) soleSection() string {
 	out := ""
 	for _, r := range p.Spec.GetRules() {

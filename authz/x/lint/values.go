@@ -11,7 +11,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 )
 
-// values looks at each value alone.
+// checkValues checks the individual values and value lists of every policy.
 func (l *linter) checkValues() {
 	for _, p := range l.policies {
 		for _, t := range l.constraints(p) {
@@ -33,7 +33,7 @@ func (l *linter) checkValues() {
 
 func (l *linter) checkValue(t dnf.Constraint, x fieldValue) {
 	if x.value == "" {
-		return // refused as invalid
+		return // reported by checkValidity
 	}
 	switch t.Name {
 	case "principals", "source.principal":
@@ -59,12 +59,13 @@ func (l *linter) checkValue(t dnf.Constraint, x fieldValue) {
 	}
 }
 
-// at is a value with its place.
+// A fieldValue is one value in a policy, together with its field path and the
+// list that contains it.
 type fieldValue struct {
 	policy   *policy
 	value    string
 	field    string
-	negated  bool // of a list of exceptions
+	negated  bool // in a negative field such as notPaths
 	siblings []string
 }
 
@@ -72,14 +73,15 @@ func (x fieldValue) report(l *linter, rule, text, hint string) bool {
 	return l.report(x.policy, rule, x.field, text, hint)
 }
 
-// instead reports a value, and offers others in its place.
+// reportWithReplacement reports x and proposes replacing it with values.
 func (x fieldValue) reportWithReplacement(l *linter, rule, text string, values ...string) {
 	edit := Edit{x.field, values}
 	l.proposeEdit(x.report(l, rule, text, "did you mean "+strings.TrimPrefix(edit.String(), "replace with ")+"?"),
 		x.policy, x.field, values...)
 }
 
-// consequence says what comes of a value that never matches.
+// consequence returns a message fragment that describes the effect if x never
+// matches.
 func (x fieldValue) consequence() string {
 	if x.negated {
 		return "so the exception has no effect"
@@ -93,7 +95,9 @@ func (x fieldValue) consequence() string {
 	return "so this value has no effect"
 }
 
-// middle reports a star that is not at an end. Only namespaces have wildcards within.
+// checkInnerWildcard reports a * that is matched literally because it is in the
+// middle of x or is its second wildcard. Only namespaces support inner
+// wildcards. It returns true if x has such a *.
 func (l *linter) checkInnerWildcard(x fieldValue) bool {
 	v := x.value
 	inner := strings.TrimSuffix(strings.TrimPrefix(v, "*"), "*")
@@ -104,7 +108,9 @@ func (l *linter) checkInnerWildcard(x fieldValue) bool {
 	if anyMatch(x.siblings, func(o string) bool {
 		return o != v && strings.HasSuffix(o, "*") && strings.HasPrefix(v, strings.TrimSuffix(o, "*"))
 	}) {
-		return true // another value does what this one was to do, which duplicates says
+		// Another value already has the intended effect, which
+		// checkDuplicateValues reports.
+		return true
 	}
 	text := fmt.Sprintf("%q: * is a wildcard only at the start or end of a value and is matched literally here, %s", v,
 		x.consequence())
@@ -120,7 +126,9 @@ func (l *linter) checkInnerWildcard(x fieldValue) bool {
 	return true
 }
 
-// template is one for a path in which stars stand for whole segments: /a/*/b, /a/**. There is none for parts of segments.
+// wildcardsToTemplate converts a path whose wildcards are whole segments, such
+// as /a/*/b or /a/**, to a path template. It returns "" if there is no
+// equivalent template, for example if a wildcard is only part of a segment.
 func wildcardsToTemplate(v string) string {
 	if !strings.HasPrefix(v, "/") {
 		return ""
@@ -134,7 +142,7 @@ func wildcardsToTemplate(v string) string {
 		case i == len(segments)-1, s == "**" && !strings.Contains(strings.Join(segments[i+1:], "/"), "*"):
 			segments[i] = "{**}"
 		case s == "**":
-			return "" // a template has many segments in its last place only
+			return "" // {**} must be the last operator
 		default:
 			segments[i] = "{*}"
 		}
@@ -142,7 +150,7 @@ func wildcardsToTemplate(v string) string {
 	return strings.Join(segments, "/")
 }
 
-// name is what Kubernetes allows, with wildcards.
+// namePattern matches a Kubernetes name that may contain wildcards.
 var namePattern = regexp.MustCompile(`^[a-z0-9*]([-a-z0-9.*]*[a-z0-9*])?$`)
 
 func (l *linter) checkPrincipal(x fieldValue) {
@@ -218,7 +226,9 @@ func (l *linter) checkPrincipal(x fieldValue) {
 	}
 }
 
-// trustDomain reports one that is neither the mesh's nor an alias. Unless MeshConfig says it, the mesh's is not known.
+// checkTrustDomain reports a principal whose domain is neither the mesh's trust
+// domain nor one of its aliases. It does nothing unless MeshConfig specifies
+// the trust domain.
 func (l *linter) checkTrustDomain(x fieldValue, domain string) {
 	v := x.value
 	known := l.set.TrustDomains()
@@ -295,11 +305,13 @@ func (l *linter) checkRequestPrincipal(x fieldValue) {
 		fmt.Sprintf("use <issuer>/<subject>, or %s/* to match every subject of the issuer", v))
 }
 
-// methods of RFC 9110, RFC 5789 and WebDAV, which nearly all traffic keeps to.
+// standardMethods lists the HTTP methods of RFC 9110, RFC 5789 and WebDAV,
+// which account for nearly all traffic.
 const standardMethods = " GET HEAD POST PUT DELETE CONNECT OPTIONS TRACE PATCH PROPFIND PROPPATCH MKCOL COPY MOVE " +
 	"LOCK UNLOCK REPORT SEARCH QUERY PURGE "
 
-// grpcName is a service and its method, as in shop.Stock/List or /shop.Stock/*.
+// grpcMethodPattern matches a gRPC service and method, such as shop.Stock/List
+// or /shop.Stock/*.
 var grpcMethodPattern = regexp.MustCompile(`^/?[A-Za-z_][A-Za-z0-9_.]*/([A-Za-z0-9_]+|\*)?$`)
 
 func (l *linter) checkMethod(x fieldValue) {
@@ -344,7 +356,8 @@ func (l *linter) checkPort(x fieldValue) {
 	}
 }
 
-// ranges looks at a list of addresses.
+// checkIPRanges checks a list of CIDR ranges for host bits and for a /0 range
+// that covers only one IP family.
 func (l *linter) checkIPRanges(p *policy, d dnf.Dimension, values []string, field string) {
 	if d.Kind != dnf.SourceIP && d.Kind != dnf.RemoteIP && d.Kind != dnf.DestinationIP {
 		return

@@ -11,8 +11,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 )
 
-// opensMesh returns the index of a rule with which the policy allows every
-// request in the whole mesh or at all waypoints. It returns -1 if there is none.
+// meshWideAllowAllRule returns the index of a rule with which p allows every
+// request in the whole mesh or at all waypoints. It returns -1 if there is no
+// such rule.
 func (l *linter) meshWideAllowAllRule(p *policy) int {
 	forClass := slices.ContainsFunc(p.targetRefs, func(o istio.Object) bool {
 		return o.Kind == "GatewayClass" && o.Name == istio.WaypointClass
@@ -29,7 +30,7 @@ func (l *linter) meshWideAllowAllRule(p *policy) int {
 	return -1
 }
 
-// restricts reports whether some HTTP request fails a test.
+// restrictsRequests reports whether some HTTP request fails the constraint t.
 func restrictsRequests(t dnf.Constraint) bool {
 	always := t.Dimension.Kind == dnf.Method || t.Dimension.Kind == dnf.Host ||
 		t.Dimension.Kind == dnf.Path
@@ -37,7 +38,8 @@ func restrictsRequests(t dnf.Constraint) bool {
 		!slices.Contains(t.Values, "*") && (t.Dimension.Kind != dnf.Path || !slices.Contains(t.Values, "/*"))
 }
 
-// meshWideAllowAll reports a policy that makes other ALLOW policies useless.
+// checkMeshWideAllowAll reports a root namespace policy that allows every
+// request and so makes other ALLOW policies ineffective.
 func (l *linter) checkMeshWideAllowAll(p *policy) {
 	rule := l.meshWideAllowAllRule(p)
 	if rule < 0 {
@@ -53,9 +55,10 @@ func (l *linter) checkMeshWideAllowAll(p *policy) {
 		"remove the policy, or move it to the namespaces that must stay open; for a default deny, use spec: {}")
 }
 
-// selectorDenyOnTCP reports a DENY rule with HTTP attributes in a policy without
-// targetRefs if the sidecars that enforce it also serve a TCP port. istiod drops
-// the HTTP attributes there, so the rule denies more than it says.
+// checkSelectorDenyOnTCP reports a DENY rule with HTTP attributes in a policy
+// without targetRefs if the sidecars that enforce it also serve a TCP port.
+// istiod drops the HTTP attributes on that port, so the rule denies more than
+// it appears to.
 func (l *linter) checkSelectorDenyOnTCP(p *policy) {
 	if !p.isDeny() || len(p.targetRefs) > 0 || l.hasFinding(p, "l7-on-tcp-port") {
 		return
@@ -120,7 +123,9 @@ func (l *linter) sidecarTCPPorts(p *policy) map[string][]string {
 			}
 			for _, port := range s.Ports {
 				number := l.set.PodPort(s.Object, port.Number, w)
-				if number == 0 { // The target port has a name that no container in the input declares.
+				// The target port has a name that no container in the input
+				// declares.
+				if number == 0 {
 					number = port.Number
 				}
 				text := strconv.Itoa(int(number))
@@ -136,8 +141,8 @@ func (l *linter) sidecarTCPPorts(p *policy) map[string][]string {
 // targetsRoute reports whether a targetRef refers to an HTTPRoute.
 func targetsRoute(o istio.Object) bool { return o.Kind == "HTTPRoute" && o.Group == gatewayGroup }
 
-// routeTarget reports a targetRef to an HTTPRoute, which istiod supports only
-// behind a feature flag.
+// reportRouteTarget reports a targetRef to an HTTPRoute, which istiod supports
+// only behind a feature flag.
 func (l *linter) reportRouteTarget(p *policy, field string) {
 	switch {
 	case !p.isAllow() && !p.isDeny():

@@ -6,19 +6,22 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Cache remembers what was read, for inputs that are mostly the same: two states of a repository. What is in it is shared by the Sets, and not changed.
+// A Cache holds parsed input for reuse between inputs that are mostly
+// identical, such as two revisions of a repository. Its contents are shared by
+// the resulting Sets and must not be modified.
 type Cache struct {
 	mu    sync.Mutex
-	files map[string]parsedFile // by their text
+	files map[string]parsedFile // keyed by file content
 	specs map[*node]proto.Message
 }
 
-// NewCache makes an empty one.
+// NewCache returns an empty Cache.
 func NewCache() *Cache {
 	return &Cache{files: map[string]parsedFile{}, specs: map[*node]proto.Message{}}
 }
 
-// parse is parse, or what came of the same text under whatever name. Nil remembers nothing.
+// parse parses s, or returns the cached result for a file with the same content
+// under any name. A nil Cache caches nothing.
 func (c *Cache) parse(s Source) parsedFile {
 	if c == nil {
 		return parseSource(s)
@@ -35,7 +38,7 @@ func (c *Cache) parse(s Source) parsedFile {
 		return out
 	}
 	out := parseSource(s)
-	if len(out.errors) == 0 { // errors depend on the name, too
+	if len(out.errors) == 0 { // errors also depend on the file name
 		c.mu.Lock()
 		c.files[string(s.Data)] = parsedFile{documents: out.documents}
 		c.mu.Unlock()
@@ -43,8 +46,10 @@ func (c *Cache) parse(s Source) parsedFile {
 	return out
 }
 
-// spec is the message that was made of a node before, else the new one that is filled in by decode. Only good ones are kept, and their nodes are emptied: in a big
-// folder they are half of what a cache would hold.
+// cachedSpec returns the message that was previously decoded from n. If there
+// is none, it calls decode to fill in into and returns that. Only messages that
+// decode successfully are cached. Their nodes are then emptied, because in a
+// large directory they would take up half of the cache.
 func cachedSpec[M proto.Message](c *Cache, n *node, into M, decode func(M) bool) M {
 	if c == nil || n == nil {
 		decode(into)

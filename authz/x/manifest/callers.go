@@ -9,10 +9,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// callers holds what is needed to relate observed traffic to the input.
+// A callerIndex holds the data needed to relate observed traffic to the input.
 type callerIndex struct {
-	podsByIP             map[netip.Addr]*parsedWorkload // nil for an address that is ambiguous
-	serviceEntriesByHost map[string][]istio.Object      // ServiceEntries by host
+	podsByIP             map[netip.Addr]*parsedWorkload // nil value for an ambiguous address
+	serviceEntriesByHost map[string][]istio.Object
 	cronJobs             []CronJob
 }
 
@@ -31,8 +31,8 @@ func (c *callerIndex) addCaller(o *object, w parsedWorkload) {
 				CronJob{w.Namespace, w.Name, w.ServiceAccount, o.Spec.stringField("schedule")})
 		}
 	}
-	// A pod on the host network shares its address, and a finished pod's address may
-	// have been reused.
+	// A pod on the host network shares its address, and a finished pod's
+	// address may have been reused.
 	status := o.node.get("status")
 	if phase := status.stringField("phase"); o.Kind != "Pod" || w.pod.HostNetwork || phase == "Succeeded" ||
 		phase == "Failed" {
@@ -69,12 +69,14 @@ func (c *callerIndex) addHosts(serviceEntry istio.Object, hosts []string) {
 	}
 }
 
-// Principal returns the identity of a service account, as policies write it.
+// Principal returns the identity of a service account in the format used in
+// policies.
 func (s *Set) Principal(namespace, serviceAccount string) string {
 	return s.TrustDomains()[0] + "/ns/" + namespace + "/sa/" + serviceAccount
 }
 
-// WaypointPrincipal returns the identity of a waypoint, as policies write it.
+// WaypointPrincipal returns the identity of a waypoint in the format used in
+// policies.
 func (s *Set) WaypointPrincipal(waypoint istio.Object) string {
 	account := waypoint.Name
 	if g := s.Gateway(waypoint.Namespace, waypoint.Name); g != nil {
@@ -83,8 +85,9 @@ func (s *Set) WaypointPrincipal(waypoint istio.Object) string {
 	return s.Principal(waypoint.Namespace, account)
 }
 
-// PrincipalAt returns the identity of the Pod with the given address. It returns ""
-// if the input has no such Pod, has several, or shows that it is not in the mesh.
+// PrincipalAt returns the identity of the Pod with the given address. It
+// returns "" if the input has no such Pod, has several, or shows that it is not
+// in the mesh.
 func (s *Set) PrincipalAt(address netip.Addr) string {
 	w := s.mesh.callers.podsByIP[address.Unmap()]
 	if w == nil || s.mesh.dataplaneMode(w) == istio.NotInMesh {
@@ -93,9 +96,9 @@ func (s *Set) PrincipalAt(address netip.Addr) string {
 	return s.Principal(w.Namespace, w.ServiceAccount)
 }
 
-// ServiceEntryFor returns the ServiceEntry that declares host. If several do, the
-// one in the given namespace is preferred. It reports false if there is none or if
-// the choice is ambiguous.
+// ServiceEntryFor returns the ServiceEntry that declares host. If several do,
+// the one in the given namespace is preferred. It returns false if there is
+// none or if the choice is ambiguous.
 func (s *Set) ServiceEntryFor(host, namespace string) (istio.Object, bool) {
 	all := s.mesh.callers.serviceEntriesByHost[host]
 	if len(all) > 1 {

@@ -9,14 +9,15 @@ import (
 	"strings"
 )
 
-// problems collects what is wrong with one object.
+// An objectDecoder strictly decodes the nodes of one object and collects all
+// errors.
 type objectDecoder struct {
 	root       *node
 	errs       []*Error
 	fieldCache structFieldCache
 }
 
-// at reports a problem on the line of a field.
+// errorAt records an error at the line of the field with the given path.
 func (p *objectDecoder) errorAt(path, format string, args ...any) {
 	p.errs = append(p.errs, &Error{
 		Place: Place{Line: p.root.lineOf(path)}, Field: path, Problem: fmt.Sprintf(format, args...),
@@ -25,19 +26,22 @@ func (p *objectDecoder) errorAt(path, format string, args ...any) {
 
 func itemPath(list string, i int) string { return list + "[" + strconv.Itoa(i) + "]" }
 
-// inert is a field that is accepted and not read here.
+// ignoredField is the type of a struct field that is accepted in the input but
+// not read.
 type ignoredField struct{}
 
-// fromNode is a type that reads itself; it returns what is wrong.
+// A nodeUnmarshaler decodes itself from a node. Its method returns an error
+// message, or "" on success.
 type nodeUnmarshaler interface{ unmarshalNode(n *node) string }
 
-// decode reads a node into a Go value by json tags. What the type does not have is a problem.
+// decode decodes n into the Go value that into points to, using json tags.
+// Fields that the type does not have are errors.
 func (p *objectDecoder) decode(path string, n *node, into any) {
 	p.decodeValue(path, n, reflect.ValueOf(into).Elem())
 }
 
 func (p *objectDecoder) decodeValue(path string, n *node, v reflect.Value) {
-	if n.kind == kindNull { // as if it were not there
+	if n.kind == kindNull { // null is treated as absent
 		return
 	}
 	if v.Type() == reflect.TypeFor[ignoredField]() {
@@ -102,13 +106,15 @@ func (p *objectDecoder) decodeStruct(path string, n *node, v reflect.Value) {
 	}
 }
 
-// field is a member that an object may have.
+// A structField is a member that a decoded object may have.
 type structField struct {
 	name  string
-	index []int // in the struct; nil for one that is accepted and not read
+	index []int // reflect index; nil if the field is ignored
 }
 
-// structs remembers the fields of types: to read their tags again for each object of a big folder is slow. Nil remembers nothing.
+// A structFieldCache caches the fields of struct types, because reading their
+// tags again for every object of a large input is slow. A nil cache caches
+// nothing.
 type structFieldCache map[reflect.Type][]structField
 
 func (s structFieldCache) fieldsOf(t reflect.Type) []structField {
@@ -139,7 +145,8 @@ func (s structFieldCache) fieldsOf(t reflect.Type) []structField {
 	return out
 }
 
-// unknown reports a field that is not there, with the one that may be meant.
+// reportUnknownField records an error for an unknown field, with a suggestion
+// if one of the known names is similar.
 func (p *objectDecoder) reportUnknownField(path, name string, known []string) {
 	if near := SuggestName(name, known); near != "" {
 		p.errorAt(path, "unknown field; did you mean %s?", near)
@@ -160,7 +167,8 @@ func (p *objectDecoder) expectKind(path string, n *node, k nodeKind) bool {
 	return false
 }
 
-// describe says what there is, with a hint at quotes for what YAML did not take for a string.
+// describe returns the kind of n and, for a scalar, its value, for use in error
+// messages.
 func (n *node) describe() string {
 	switch n.kind {
 	case kindNumber, kindBool:
@@ -171,7 +179,9 @@ func (n *node) describe() string {
 	return n.kind.String()
 }
 
-// wantsText is wants for strings, where a forgotten pair of quotes is the usual mistake.
+// expectString reports whether n is a string, and records an error if it is
+// not. For a number or boolean the error suggests adding quotes, since missing
+// quotes are the usual cause.
 func (p *objectDecoder) expectString(path string, n *node) bool {
 	if n.kind == kindNumber || n.kind == kindBool {
 		p.errorAt(path, "expected a string, got %s; put it in quotes: %q", n.describe(), n.originalText())

@@ -1,29 +1,35 @@
-// Package manifest reads what a mesh is configured with, from files, for evaluating policy offline.
+// Package manifest reads mesh configuration from files so that policies can be
+// evaluated offline.
 //
 //	set, err := manifest.Load([]string{"policies/"}, manifest.Options{})
-//	target, err := set.Target(manifest.Choice{For: "Service/shop/cart"})
+//	target, err := set.Target(manifest.TargetOptions{For: "Service/shop/cart"})
 //	rules, err := istio.Compile(set.IstioPolicies(), target.Target)
 //
-// This package is under x/: its API may change in any release.
+// The API of this package may change in any release.
 //
-// # What it reads
+// # Supported input
 //
-//   - Kubernetes objects in YAML or JSON: streams of documents, `kubectl get -o yaml` lists (List and AuthorizationPolicyList),
-//     directories with all their subdirectories (files *.yaml, *.yml and *.json; hidden ones are passed over), and "-" for
-//     standard input.
-//   - Envoy's config_dump and `istioctl proxy-config listener -o json`: the RBAC filters of each filter chain.
+//   - Kubernetes objects in YAML or JSON, as streams of documents or as lists
+//     from `kubectl get -o yaml` (List and AuthorizationPolicyList).
+//     Directories are searched recursively for *.yaml, *.yml and *.json files,
+//     skipping hidden ones. The path "-" means standard input.
+//   - Envoy's config_dump and the output of `istioctl proxy-config listener -o
+//     json`, from which the RBAC filters of each filter chain are read.
 //
-// Policies are AuthorizationPolicy and RequestAuthentication. Around them it looks at Namespace, Service, ServiceEntry, Gateway,
-// Pod and what makes pods (to tell who enforces what), and at MeshConfig (in the ConfigMap istio, an IstioOperator, or alone).
-// Objects of other kinds are listed in [Set.Ignored].
+// The policy kinds are AuthorizationPolicy and RequestAuthentication. To
+// determine which proxies enforce them, the package also reads Namespaces,
+// Services, ServiceEntries, Gateways, Pods and pod controllers. MeshConfig is
+// read from the istio ConfigMap, from an IstioOperator, or from a standalone
+// document. Objects of other kinds are listed in [Set.Ignored].
 //
-// # What is an error
+// # Errors
 //
-// An unknown field, a value of the wrong type, a policy that is defined twice and not alike, a document that is no object. Errors name file,
-// line, document, object and field, and all errors of all files come together, as [Errors]. A policy that was half understood
-// is never in a Set: Load returns none when there is an error.
+// An unknown field, a value of the wrong type, conflicting definitions of a
+// policy, and a document that is not an object are all errors. Each error names
+// the file, line, document, object and field. The errors of all files are
+// returned together as [Errors]. [Load] returns no Set if there is an error, so
+// a Set never contains a partially understood policy.
 //
-// YAML is read as Kubernetes does, so a plain yes, no, on or off is a boolean, and a port in a list of strings wants quotes.
-//
-// It is part of the command line's inside, which may change with any release: see docs/reference/compatibility.md.
+// YAML is interpreted as in Kubernetes. An unquoted yes, no, on or off is a
+// boolean, and a port in a list of strings must be quoted.
 package manifest

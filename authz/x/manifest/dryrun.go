@@ -8,10 +8,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// WithDryRunsEnforced returns a copy of the set in which the dry-run policies are
-// enforced. It returns nil if the set has no dry-run policy.
+// WithDryRunsEnforced returns a copy of the set in which the dry-run policies
+// are enforced. It returns nil if the set has no dry-run policy.
 func (s *Set) WithDryRunsEnforced() *Set {
-	s.index() // The copy shares the finished index, which holds only positions.
+	// The copy shares the finished index, which holds only positions.
+	s.index()
 	out := *s //nolint:govet // The index's sync.Once is done.
 	out.Policies = slices.Clone(s.Policies)
 	found := false

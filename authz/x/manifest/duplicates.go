@@ -13,15 +13,23 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// Folders hold one object in several versions: of overlays, of examples, of releases. Versions that say the same about policy are one object. Of those
-// that do not, it is not known which is applied. For policies, Gateways and MeshConfig that is an error, since every answer rests on them. What else
-// differs is listed in Set.Twice, and is an error only for who asks about it.
+// A directory can contain several definitions of one object, for example for
+// different overlays, examples or releases. Definitions that agree on
+// everything relevant to authorization count as one object. If they disagree,
+// it is unknown which one is applied.
+//
+// For policies, Gateways and MeshConfig this is an error, because every
+// decision depends on them. Other conflicts are listed in Set.Conflicts and
+// cause an error only if the caller chooses the object as a target.
 
-// Twice is an object of which the input has versions that differ in what matters to policy.
+// A Conflict describes an object that has several definitions in the input
+// which differ in a way that is relevant to authorization.
 type Conflict struct {
-	Object        istio.Object // a Namespace has its name in Name; a Pod or what makes pods is a Workload
+	// Object identifies the object. A Namespace has its name in Object.Name. A
+	// Pod or pod controller has the kind Workload.
+	Object        istio.Object
 	First, Second Place
-	// Taken says what is made of it.
+	// Consequence describes how the conflict is handled.
 	Consequence string
 }
 
@@ -30,15 +38,17 @@ func (t Conflict) String() string {
 		strings.Replace(ObjectName(t.Object), "//", "/", 1), t.First, t.Second)
 }
 
-// definition is where an object was first defined.
+// A definition records where an object was first defined.
 type definition struct {
 	Place
-	index int // in its list of the Set, for policies and Gateways
+	index int // in the Set's list; policies and Gateways only
 }
 
 const msgPassAppliedOnly = "pass only the manifests that are applied together"
 
-// repeats tells whether the input has the same object already. One that says something else is a problem.
+// checkDuplicate reports whether an object with the same kind and name as o has
+// already been read. If so, it calls same with the index of that object and
+// records an error if same returns false.
 func (r *reader) checkDuplicate(o *object, same func(first int) bool) bool {
 	if o.firstDefinition == nil {
 		return false
@@ -53,12 +63,13 @@ func (r *reader) checkDuplicate(o *object, same func(first int) bool) bool {
 	return true
 }
 
-// samePolicy compares what decides.
+// samePolicy reports whether a and b have the same spec and dry-run annotation.
 func samePolicy(a, b *istio.Policy) bool {
 	return proto.Equal(a.Spec, b.Spec) && a.Annotations[istio.DryRun] == b.Annotations[istio.DryRun]
 }
 
-// sameMesh compares what is read of MeshConfig.
+// sameMeshConfig reports whether a and b agree on all fields that affect
+// authorization.
 func sameMeshConfig(a, b *meshconfig.MeshConfig) bool {
 	used := func(m *meshconfig.MeshConfig) proto.Message {
 		out := &meshconfig.MeshConfig{
@@ -67,7 +78,8 @@ func sameMeshConfig(a, b *meshconfig.MeshConfig) bool {
 			TrustDomainAliases: m.GetTrustDomainAliases(),
 		}
 		for _, p := range m.GetExtensionProviders() {
-			if p.GetEnvoyExtAuthzHttp() != nil || p.GetEnvoyExtAuthzGrpc() != nil { // others are for tracing, logs and metrics
+			// Other providers are for tracing, logs and metrics.
+			if p.GetEnvoyExtAuthzHttp() != nil || p.GetEnvoyExtAuthzGrpc() != nil {
 				out.ExtensionProviders = append(out.ExtensionProviders, p)
 			}
 		}
@@ -77,14 +89,17 @@ func sameMeshConfig(a, b *meshconfig.MeshConfig) bool {
 		(&Set{MeshConfig: a}).PathNormalization() == (&Set{MeshConfig: b}).PathNormalization()
 }
 
-// meshLabels are the labels of a Namespace that say how it takes part in the mesh.
+// meshLabels returns the labels of a Namespace that determine how it takes part
+// in the mesh.
 func meshLabels(all labels) labels {
 	out := maps.Clone(all)
 	maps.DeleteFunc(out, func(name, _ string) bool { return !strings.HasPrefix(name, "istio") })
 	return out
 }
 
-// sameNamespace tells whether a Namespace is known by one set of labels. If not, it counts as one that the input does not have.
+// checkNamespaceConsistent reports whether the Namespace o has the same mesh
+// labels as its earlier definitions. If not, it records a conflict, and the
+// Namespace is treated as missing from the input.
 func (r *reader) checkNamespaceConsistent(o *object) bool {
 	name := o.Metadata.Name
 	if o.firstDefinition == nil || maps.Equal(meshLabels(r.set.mesh.namespaces[name]), meshLabels(o.Metadata.Labels)) {
@@ -100,7 +115,8 @@ func (r *reader) checkNamespaceConsistent(o *object) bool {
 	return false
 }
 
-// placeServices takes each Service once, and lists those that differ.
+// resolveServices adds each Service to the mesh once, with its waypoint, and
+// records conflicting definitions.
 func (r *reader) resolveServices() {
 	m := &r.set.Mesh
 	type placed struct {
@@ -136,7 +152,9 @@ func (r *reader) resolveServices() {
 	}
 }
 
-// placeWorkloads takes pods of one owner once, and else each version of a workload: pods may be as any of them says.
+// resolveWorkloads adds the workloads to the mesh. Pods with the same owner are
+// added once. Otherwise every distinct definition of a workload is added,
+// because its pods could match any of them.
 func (r *reader) resolveWorkloads() {
 	m := &r.set.Mesh
 	versions := map[string][]int{}
@@ -172,7 +190,7 @@ func (r *reader) resolveWorkloads() {
 	}
 }
 
-// contradicted returns an error for an object of which it is not known what it is.
+// conflictError returns an error if o has conflicting definitions.
 func (s *Set) conflictError(o istio.Object) error {
 	for _, t := range s.Conflicts {
 		if t.Object == o {
@@ -182,7 +200,8 @@ func (s *Set) conflictError(o istio.Object) error {
 	return nil
 }
 
-// count is the place that the next object of a kind gets in its list.
+// nextIndex returns the index that the next object of the given kind will have
+// in its list.
 func (s *Set) nextIndex(kind string) int {
 	switch kind {
 	case "AuthorizationPolicy":

@@ -8,14 +8,18 @@ import (
 	"unicode/utf8"
 )
 
-// toUTF8 returns the text of a file without a byte order mark. Windows saves UTF-16, mostly with one. Anything else that is not UTF-8 is an error: a byte that
-// is replaced makes a policy that matches something else, or nothing.
+// toUTF8 converts the content of a file to UTF-8 without a byte order mark. It
+// accepts UTF-16, which Windows tools write, usually with such a mark. Any
+// other invalid UTF-8 is an error, because replacing a byte would change the
+// requests that a policy matches.
 func toUTF8(data []byte) ([]byte, error) {
 	var order binary.ByteOrder
 	switch {
 	case bytes.HasPrefix(data, []byte("\xff\xfe\x00\x00")), bytes.HasPrefix(data, []byte("\x00\x00")):
 		return nil, errors.New("unsupported text encoding: save the file as UTF-8")
-	case bytes.HasPrefix(data, []byte("\xff\xfe")), len(data) >= 4 && data[1] == 0 && data[3] == 0: // without a mark: what is ASCII has every other byte 0
+	case bytes.HasPrefix(data, []byte("\xff\xfe")), len(data) >= 4 && data[1] == 0 && data[3] == 0:
+		// Without a byte order mark, ASCII text is recognized by its
+		// alternating zero bytes.
 		order = binary.LittleEndian
 	case bytes.HasPrefix(data, []byte("\xfe\xff")), len(data) >= 4 && data[0] == 0 && data[2] == 0:
 		order = binary.BigEndian
@@ -34,7 +38,9 @@ func toUTF8(data []byte) ([]byte, error) {
 	return normalizeLineEndings(data), nil
 }
 
-// withLineFeeds mends a text whose lines end in CR alone. YAML takes that, but documents are found, and lines counted, by LF.
+// normalizeLineEndings converts text whose lines end in a bare CR to LF line
+// endings. YAML accepts CR, but this package uses LF to find documents and
+// count lines.
 func normalizeLineEndings(text []byte) []byte {
 	if bytes.IndexByte(text, '\n') >= 0 {
 		return text
@@ -42,5 +48,6 @@ func normalizeLineEndings(text []byte) []byte {
 	return bytes.ReplaceAll(text, []byte("\r"), []byte("\n"))
 }
 
-// Text returns the text of a file as people save it, in UTF-8 or UTF-16, as UTF-8 without a byte order mark.
+// DecodeText converts file content in UTF-8 or UTF-16 to UTF-8 without a byte
+// order mark. It returns an error for other encodings.
 func DecodeText(data []byte) ([]byte, error) { return toUTF8(data) }

@@ -7,7 +7,9 @@ import (
 	"unicode/utf16"
 )
 
-// What Windows saves reads the same; a byte that is not UTF-8 is named, in JSON as in YAML.
+// TestReadTextEncodings verifies that the encodings and line endings used on
+// Windows give the same result as UTF-8, and that invalid UTF-8 is reported in
+// both JSON and YAML.
 func TestReadTextEncodings(t *testing.T) {
 	text := policyNamed("one") + "# ü, 一\n"
 	var utf16le, utf16be []byte
@@ -35,7 +37,9 @@ func TestReadTextEncodings(t *testing.T) {
 	}
 }
 
-// What a copy from an editor or a web page leaves behind is named; the YAML parser's own message does not say it.
+// TestPasteArtifactsAreDiagnosed verifies that errors identify characters
+// introduced by copying from an editor or web page. The YAML parser's own
+// message does not mention them.
 func TestPasteArtifactsAreDiagnosed(t *testing.T) {
 	const policy = "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: a, namespace: " +
 		"shop}\nspec:\n  action: DENY\n  rules: [{}]\n"
@@ -50,7 +54,7 @@ func TestPasteArtifactsAreDiagnosed(t *testing.T) {
 		{
 			"# note:\u00a0see ``` there\n" + strings.Replace(policy, "[{}]", "[{}", 1),
 			"p.yaml:6: document 1: invalid YAML: did not find expected",
-		}, // neither is the cause
+		}, // neither character is the cause
 	} {
 		if _, err := Read([]Source{{Name: "p.yaml", Data: []byte(c.text)}}, Options{}); err == nil ||
 			!strings.HasPrefix(err.Error(), c.want) {

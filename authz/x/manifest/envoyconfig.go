@@ -16,36 +16,43 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/rbac"
 )
 
-// Chain is a filter chain of a proxy, with its filters in order.
+// A Chain is a filter chain from an Envoy configuration, with its filters in
+// order.
 type Chain struct {
-	// Listener and Name; a chain without a name has its number, such as "#0".
+	// Listener and Name identify the chain. A chain without a name is named by
+	// its index, such as "#0".
 	Listener, Name string
-	// HTTP is true for a chain with an HTTP connection manager. Then Filters are the HTTP filters, after the network filters.
+	// HTTP is true if the chain has an HTTP connection manager. Filters then
+	// lists the network filters followed by the HTTP filters.
 	HTTP    bool
 	Filters []Filter
-	// PerRoute is true when routes of the chain bring RBAC of their own, in place of the filters'. Compile refuses such a chain.
+	// HasPerRouteRBAC is true if routes of the chain override the RBAC
+	// configuration of the filters. [Chain.Compile] rejects such a chain.
 	HasPerRouteRBAC bool
-	// Path is how the connection manager normalises paths.
+	// PathOptions holds the path normalization settings of the HTTP connection
+	// manager.
 	PathOptions pathnorm.Options
-	// Where it stands.
+	// Place is the location of the chain in the input.
 	Place Place
 }
 
-// Filter is one filter of a chain.
+// A Filter is a network or HTTP filter of a [Chain].
 type Filter struct {
-	Name, Type string // of type URL, without what stands before the slash; "" for one without configuration
-	// RBAC filters have one of these.
+	// Name is the filter's name. Type is its type URL without the part up to
+	// the last slash, or "" if the filter has no configuration.
+	Name, Type string
+	// For an RBAC filter, exactly one of HTTP and Network is set.
 	HTTP    *httpv3.RBAC
 	Network *networkv3.RBAC
 	Place   Place
-	// config of the others.
+	// config is the filter's typed configuration, not yet decoded.
 	config *node
 }
 
-// String is listener and name.
+// String returns the listener name and the chain name.
 func (c *Chain) String() string { return strings.TrimSpace(c.Listener + " " + c.Name) }
 
-// Enforces tells whether the chain has an RBAC filter.
+// HasRBAC reports whether the chain has an RBAC filter.
 func (c *Chain) HasRBAC() bool {
 	for _, f := range c.Filters {
 		if f.HTTP != nil || f.Network != nil {
@@ -55,7 +62,8 @@ func (c *Chain) HasRBAC() bool {
 	return false
 }
 
-// Compile makes of the chain's RBAC filters what a request can be decided with. An error names the filter.
+// Compile compiles the chain's RBAC filters so that requests can be evaluated
+// against them. If a filter is invalid, the error names it.
 func (c *Chain) Compile() (authz.Chain, error) {
 	if c.HasPerRouteRBAC {
 		return nil, fmt.Errorf("%s: chain %s: per-route RBAC configuration (RBACPerRoute) is not supported by this "+
@@ -82,7 +90,8 @@ func (c *Chain) Compile() (authz.Chain, error) {
 	return out, nil
 }
 
-// provider of a filter that hands requests to an extension provider, by the names of its shadow rules.
+// providerName returns the extension provider to which f delegates requests, as
+// encoded in the names of its shadow rules. It returns "" for any other filter.
 func (f *Filter) providerName() string {
 	rules, prefix := f.HTTP.GetShadowRules(), f.HTTP.GetShadowRulesStatPrefix()
 	if f.Network != nil {
@@ -99,10 +108,12 @@ func (f *Filter) providerName() string {
 	return ""
 }
 
-// unnamed is the provider of rules of istiod before 1.30, which do not tell its name.
+// unnamedProvider is the provider name reported for rules from istiod before
+// 1.30, which do not include the name.
 const unnamedProvider = "(not named)"
 
-// isEnvoyConfig tells a config_dump, a discovery response, a listener or a list of listeners.
+// isEnvoyConfig reports whether n is a config_dump, a discovery response, or a
+// listener, filter chain or filter, or a list of these.
 func isEnvoyConfig(n *node) bool {
 	if n.kind == kindList {
 		return len(n.items) > 0 && (isListener(n.items[0]) || isChain(n.items[0]) || isFilter(n.items[0]))
@@ -111,10 +122,12 @@ func isEnvoyConfig(n *node) bool {
 		isChain(n) || isFilter(n)
 }
 
-// isChain tells a filter chain, or what waypoint authz convert prints.
+// isChain reports whether n is a filter chain, such as the output of "waypoint
+// authz convert".
 func isChain(n *node) bool { return n.get("kind") == nil && n.get("filters") != nil }
 
-// isFilter tells a filter that stands alone, with its name or without.
+// isFilter reports whether n is a standalone filter or only the typed
+// configuration of an RBAC filter.
 func isFilter(n *node) bool {
 	if n.get("kind") != nil {
 		return false
@@ -130,7 +143,8 @@ func isListener(n *node) bool {
 		n.protoField("listener_filters") != nil || n.protoField("default_filter_chain") != nil)
 }
 
-// either is a member by its name in the proto file or in JSON: Envoy writes the first, istioctl the second.
+// protoField returns the member with the given snake_case name or its camelCase
+// JSON equivalent. Envoy writes the former and istioctl the latter.
 func (n *node) protoField(name string) *node {
 	if v := n.get(name); v != nil {
 		return v
@@ -156,7 +170,8 @@ func (n *node) protoString(name string) string {
 	return ""
 }
 
-// has tells whether there is a message of a type anywhere in it.
+// containsType reports whether n contains, at any depth, a message of the named
+// protobuf type.
 func (n *node) containsType(name string) bool {
 	if n == nil {
 		return false
@@ -168,7 +183,7 @@ func (n *node) containsType(name string) bool {
 		slices.ContainsFunc(n.members, func(m objectMember) bool { return m.value.containsType(name) })
 }
 
-// envoyReader collects the chains of one document.
+// An envoyReader collects the filter chains of one document.
 type envoyReader struct {
 	objectDecoder
 	documentPlace Place
@@ -215,7 +230,9 @@ func (r *reader) readEnvoyConfig(at Place, n *node) {
 	r.set.Chains = append(r.set.Chains, e.chains...)
 }
 
-// dump reads a section of a config_dump: listeners that are active, else those that are warming.
+// readDumpSection reads the listeners in one section of a config_dump. For a
+// dynamic listener it uses the active state, or the warming state if there is
+// no active one.
 func (e *envoyReader) readDumpSection(c *node) {
 	if strings.HasSuffix(c.stringField("@type"), ".ListenersConfigDump") {
 		for _, l := range c.protoList("static_listeners") {
@@ -274,7 +291,7 @@ const (
 func (e *envoyReader) readFilters(chain *Chain, filters []*node) {
 	for _, n := range filters {
 		f := Filter{Name: n.protoString("name"), Place: e.placeOf(n), config: n.protoField("typed_config")}
-		if n.stringField("@type") != "" { // the configuration alone
+		if n.stringField("@type") != "" { // n is only the typed configuration
 			f.config = n
 		}
 		if f.config != nil {
@@ -300,7 +317,9 @@ func (e *envoyReader) readFilters(chain *Chain, filters []*node) {
 	}
 }
 
-// message reads a filter's configuration. Fields and extensions that are not known are an error: they may make it stricter.
+// decodeFilterConfig decodes the filter configuration n into a message. Unknown
+// fields and extensions are errors, because they could make the filter
+// stricter.
 func (e *envoyReader) decodeFilterConfig(at string, n *node, into proto.Message) {
 	plain := *n
 	plain.members = nil
@@ -317,7 +336,7 @@ func (e *envoyReader) decodeFilterConfig(at string, n *node, into proto.Message)
 func pathOptions(hcm *node) pathnorm.Options {
 	is := func(name string) bool {
 		v := hcm.protoField(name)
-		if v != nil && v.kind == kindObject { // a BoolValue may be written out
+		if v != nil && v.kind == kindObject { // a BoolValue may be written as an object
 			v = v.get("value")
 		}
 		return v != nil && v.text == "true"

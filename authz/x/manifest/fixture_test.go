@@ -10,8 +10,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/internal/fixture"
 )
 
-// Each fixture begins with prose. Then come cases: the files of one input as sections `-- name --`, and after `-- result --` the
-// errors, or what the set is. A line `-- case: … --` begins the next one.
+// TestReadFixtures runs the fixtures in testdata. A fixture starts with a
+// description, followed by cases. Each case has the input files as "-- name --"
+// sections and a "-- result --" section with the expected errors or a
+// description of the Set. A "-- case: ... --" line starts the next case.
 func TestReadFixtures(t *testing.T) {
 	fixture.Run(t, "testdata/*.txt", func(t *testing.T, text string) string {
 		var out strings.Builder

@@ -8,26 +8,34 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// Ingress and egress gateways come in two forms. One is a Gateway of the Gateway API, for which istiod makes pods. The other, the classic one, is a
-// Deployment of its own, by istioctl or by Istio's charts, that an Istio Gateway object selects by labels. Its pods have an Envoy, and no ztunnel ever
-// looks at what enters there.
+// Ingress and egress gateways exist in two forms. One is a Gateway API Gateway,
+// for which istiod creates pods. The other, the classic form, is a separate
+// Deployment that is installed by istioctl or Istio's charts and that an Istio
+// Gateway object selects by label. Its pods run Envoy, and ztunnel never
+// inspects the traffic that enters through them.
 
-// GatewayName is the label that the pods of a Gateway have.
+// GatewayNameLabel is the label that identifies the pods of a Gateway.
 const GatewayNameLabel = "gateway.networking.k8s.io/gateway-name"
 
-// Annotation with the injection templates of a pod: "gateway" for that of Istio's chart.
+// annotationInjectTemplates is the annotation that lists a pod's injection
+// templates. Istio's gateway chart sets it to "gateway".
 const annotationInjectTemplates = "inject.istio.io/templates"
 
-// classic are the values that Istio's own manifests and the names in its documentation give the labels istio, and with "istio-" before them app.
+// classicGatewayNames lists the values of the "istio" label that Istio's
+// manifests and documentation use for gateways. With the prefix "istio-", they
+// are also the values of the "app" label.
 var classicGatewayNames = []string{
 	"ingressgateway", "egressgateway", "eastwestgateway", "ingress", "egress", "ingress-gateway", "egress-gateway",
 }
 
-// IsGateway tells whether pods with some labels are those of an ingress or egress gateway.
+// IsGateway reports whether pods in namespace with the given labels belong to
+// an ingress or egress gateway.
 func (s *Set) IsGateway(namespace string, podLabels map[string]string) bool {
 	if name := podLabels[GatewayNameLabel]; name != "" {
 		g := s.Gateway(namespace, name)
-		if g == nil { // it lives elsewhere, and selectors say nothing to waypoints
+		// The Gateway is defined elsewhere. Waypoints ignore selectors, so
+		// assume an ingress gateway unless the name suggests a waypoint.
+		if g == nil {
 			return !strings.Contains(name, "waypoint")
 		}
 		return !g.IsWaypoint()
@@ -35,7 +43,9 @@ func (s *Set) IsGateway(namespace string, podLabels map[string]string) bool {
 	return s.mesh.isClassicGateway(podLabels)
 }
 
-// GatewayLabels are those of the pods that istiod makes for a Gateway: its name, and the labels of its infrastructure, or else its own.
+// GatewayLabels returns the labels of the pods that istiod creates for a
+// Gateway. They consist of the Gateway's name and its infrastructure labels or,
+// if it has none, its own labels.
 func (s *Set) GatewayLabels(namespace, name string) map[string]string {
 	out := map[string]string{}
 	maps.Copy(out, s.mesh.gatewayPodLabels[istio.Object{Namespace: namespace, Name: name}])
@@ -46,7 +56,8 @@ func (s *Set) GatewayLabels(namespace, name string) map[string]string {
 	return out
 }
 
-// SelectsGateway tells whether a selector is for the pods of an ingress or egress Gateway of a namespace.
+// SelectsGateway reports whether selector matches the pods of an ingress or
+// egress Gateway in namespace.
 func (s *Set) SelectsGateway(namespace string, selector map[string]string) bool {
 	return slices.ContainsFunc(s.Mesh.Gateways, func(g istio.Gateway) bool {
 		return g.Namespace == namespace && !g.IsWaypoint() &&
@@ -63,14 +74,17 @@ func (m *meshState) isClassicGateway(podLabels labels) bool {
 	})
 }
 
-// isGatewayName knows Istio's names, and those that people make of them, such as internal-ingressgateway. Nobody else writes these words as one.
+// isGatewayName reports whether name is one of Istio's gateway names or is
+// derived from one, such as internal-ingressgateway. Only Istio spells
+// "ingressgateway" and "egressgateway" as single words.
 func isGatewayName(name string) bool {
 	rest, isIstio := strings.CutPrefix(name, "istio-")
 	return isIstio && slices.Contains(classicGatewayNames, rest) || strings.Contains(name, "ingressgateway") ||
 		strings.Contains(name, "egressgateway")
 }
 
-// IsGatewayAccount tells whether the service account has a name that Istio's own manifests give that of a gateway.
+// IsGatewayAccount reports whether account is named like the service account of
+// a gateway in Istio's own manifests.
 func IsGatewayAccount(account string) bool {
 	return isGatewayName(strings.TrimSuffix(account, "-service-account"))
 }

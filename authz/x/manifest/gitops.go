@@ -9,16 +9,18 @@ import (
 	"strings"
 )
 
-// This file follows the references of a GitOps repository: the resources of
-// kustomizations and the paths of Flux Kustomizations. They decide which files
-// belong to the input, and to which namespaces those files are applied.
+// This file follows the references in a GitOps repository: the resources of
+// kustomizations and the paths of Flux Kustomizations. They determine which
+// files belong to the input and to which namespaces those files are applied.
 
 const fluxGroup = "kustomize.toolkit.fluxcd.io/"
 
-// application is a directory that Flux applies, with its targetNamespace.
+// A fluxTarget is a directory that Flux applies, together with its
+// targetNamespace.
 type fluxTarget struct{ dir, namespace string }
 
-// absolute returns the key under which the walker tracks a path.
+// absPath returns path as an absolute path, which is the key under which the
+// walker tracks it.
 func (w *walker) absPath(path string) string {
 	if filepath.IsAbs(path) {
 		return filepath.Clean(path)
@@ -26,7 +28,8 @@ func (w *walker) absPath(path string) string {
 	return filepath.Join(w.workDir, path)
 }
 
-// excludes reports whether the caller excluded a path or one of its parents.
+// isExcludedOrInExcludedDir reports whether the caller excluded path or one of
+// its parent directories.
 func (w *walker) isExcludedOrInExcludedDir(path string) bool {
 	for ; filepath.Dir(path) != path && filepath.Base(path) != ".."; path = filepath.Dir(path) {
 		if w.isExcluded(path) {
@@ -36,8 +39,8 @@ func (w *walker) isExcludedOrInExcludedDir(path string) bool {
 	return false
 }
 
-// followReferences adds everything that the files found so far refer to. Both
-// lists grow while it runs.
+// followReferences adds all files and directories that the files found so far
+// refer to. The lists w.foundFiles and w.kustomizations grow while it runs.
 func (w *walker) followReferences(root string) {
 	for files, dirs := 0, 0; files < len(w.foundFiles) || dirs < len(w.kustomizations); {
 		if files < len(w.foundFiles) {
@@ -61,13 +64,15 @@ func (w *walker) followReferences(root string) {
 	}
 }
 
-// resourcesOf returns the files, directories and URLs that a kustomization lists.
+// resourcesOf returns the files, directories and URLs that the kustomization k
+// lists.
 func resourcesOf(k *node) []*node {
 	return slices.Concat(k.get("resources").elements(), k.get("bases").elements(), k.get("components").elements())
 }
 
-// followFlux adds the directories that the Flux Kustomizations in a text apply.
-// The text comes from the directory dir, which was reached from the input root.
+// followFlux adds the directories that the Flux Kustomizations in text apply.
+// The text was read from file in the directory dir, which was reached from the
+// input path root.
 func (w *walker) followFlux(root, file, dir string, text []byte) {
 	if !w.reader.options.Repository || !bytes.Contains(text, []byte(fluxGroup)) {
 		return
@@ -88,8 +93,9 @@ func (w *walker) followFlux(root, file, dir string, text []byte) {
 					" is not in this repository",
 			}
 			if source.stringField("kind") == "GitRepository" && source.stringField("name") == "flux-system" {
-				// If the top of the path exists, the input has the repository, and
-				// Flux has nothing to apply either.
+				// If the first element of the path exists, the repository is
+				// part of the input, and Flux would not find anything to apply
+				// either.
 				top, _, _ := strings.Cut(filepath.ToSlash(filepath.Clean(strings.TrimLeft(spec.stringField("path"),
 					"/"))), "/")
 				if placeholderPattern.MatchString(spec.stringField("path")) || w.resolveFluxPath(root, dir, top) == "" {
@@ -114,11 +120,11 @@ func (w *walker) followFlux(root, file, dir string, text []byte) {
 	}
 }
 
-// resolveFluxPath finds a path that is relative to the unknown root of the
-// repository. It tries the parents of dir, up to the one that contains .git.
-// Within the input root the outermost match wins, because a cluster's
-// directory often repeats the names of top-level directories. It returns ""
-// if there is no match.
+// resolveFluxPath resolves path, which is relative to the unknown root of the
+// repository. It tries dir and its parents, up to the directory that contains
+// .git. Within the input path root, the outermost match wins, because a
+// cluster's directory often repeats the names of top-level directories. It
+// returns "" if there is no match.
 func (w *walker) resolveFluxPath(root, dir, path string) string {
 	path = filepath.Clean(strings.TrimLeft(path, "/"))
 	if !filepath.IsLocal(path) || path == "." {
@@ -139,9 +145,10 @@ func (w *walker) resolveFluxPath(root, dir, path string) string {
 	}
 }
 
-// namespacesOfFiles returns, for each file that a kustomization or Flux applies,
-// the namespaces that it is applied to. An empty namespace keeps the file's own.
-// As in kustomize, the outermost setting wins.
+// namespacesOfFiles returns, for each file that a kustomization or Flux
+// applies, the namespaces that the file is applied to. An empty namespace means
+// that the file's objects keep their own. As in kustomize, the outermost
+// setting wins.
 func (w *walker) namespacesOfFiles() map[string][]string {
 	namespaces := map[string][]string{}
 	visited := map[fluxTarget]bool{}
@@ -187,8 +194,9 @@ func (w *walker) namespacesOfFiles() map[string][]string {
 	return namespaces
 }
 
-// noteUnlisted records a policy file that the kustomization next to it does not
-// list. The file is still read, because it may be applied in another way.
+// recordUnlisted records a policy file that the kustomization in its directory
+// does not list. The file is still read, because it may be applied by other
+// means.
 func (w *walker) recordUnlisted(file string) {
 	if !w.reader.options.Repository || readKustomization(filepath.Dir(file)) == nil ||
 		!hasPolicies(readFileWithinLimit(file)) {
@@ -202,8 +210,9 @@ func (w *walker) recordUnlisted(file string) {
 	})
 }
 
-// relocated returns a copy of an object in the namespace that a kustomization
-// sets. Like kustomize, it renames a Namespace.
+// withNamespace returns a copy of the object n, moved to the namespace that a
+// kustomization sets. As in kustomize, a Namespace object is renamed. If
+// namespace is empty, n is returned unchanged.
 func withNamespace(n *node, namespace string) *node {
 	field := "namespace"
 	if n.stringField("kind") == "Namespace" {
@@ -217,7 +226,8 @@ func withNamespace(n *node, namespace string) *node {
 		withMember(metadata, field, &node{line: metadata.line, kind: kindString, text: namespace}))
 }
 
-// withMember returns a copy of an object in which a member has another value.
+// withMember returns a copy of the object n in which the named member is set to
+// value.
 func withMember(n *node, name string, value *node) *node {
 	out := *n
 	out.members = slices.DeleteFunc(slices.Clone(n.members), func(m objectMember) bool { return m.name == name })
@@ -225,9 +235,9 @@ func withMember(n *node, name string, value *node) *node {
 	return &out
 }
 
-// skipPatches records the patches and replacements that modify policies in a
-// kustomization that was not built. For a Flux Kustomization, dir is empty. It
-// reports whether there are any.
+// skipPatches records as skipped input the patches and replacements that modify
+// policies in the kustomization k, which was not built. For a Flux
+// Kustomization, dir is empty. It reports whether there are any such patches.
 func (w *walker) skipPatches(file, dir, namespace string, k *node) (found bool) {
 	if !w.reader.options.Repository {
 		return false
@@ -256,9 +266,10 @@ func (w *walker) skipPatches(file, dir, namespace string, k *node) (found bool) 
 	return found
 }
 
-// skipUnavailable records what a kustomization that was not built applies from
-// outside the repository. Such resources count as possible policies if the
-// caller named the directory, if it patches policies or if it sets a namespace.
+// skipUnavailable records as skipped input the resources outside the repository
+// that the unbuilt kustomization k refers to. They are treated as possibly
+// containing policies if the caller named dir, or if k patches policies or sets
+// a namespace.
 func (w *walker) skipUnavailable(file, dir string, k *node, patchesPolicies bool) {
 	if !w.reader.options.Repository || w.isExcluded(file) {
 		return

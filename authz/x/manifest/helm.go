@@ -11,17 +11,20 @@ import (
 )
 
 var (
-	// controlLine matches a line with only a template action that prints nothing.
+	// controlLinePattern matches a line that consists only of a template action
+	// that prints nothing.
 	controlLinePattern = regexp.MustCompile(
 		`(?m)^[ \t]*\{\{-? *(if|else|end|with|range|/\*|\$\w+ :?=)[^}]*\}\}[ \t\r]*$`)
-	// outputLine matches a line with only an action that can print any YAML.
+	// outputLinePattern matches a line that consists only of a template action,
+	// which can print arbitrary YAML.
 	outputLinePattern = regexp.MustCompile(`(?m)^[ \t]*\{\{.*\}\}[ \t\r]*$`)
-	// valuesKey matches a use of .Values and captures the top-level key.
+	// valuesKeyPattern matches a use of .Values and captures the top-level key.
 	valuesKeyPattern = regexp.MustCompile(`\.Values(?:\.(\w+))?`)
 )
 
-// templateScopes finds out what the policies in a template can apply to, by
-// parsing it without its actions. It returns nil if that fails.
+// templateScopes determines which targets the policies in a template can apply
+// to, by parsing the template without its actions. It returns nil if parsing
+// fails.
 func (r *reader) templateScopes(text []byte) []skipScope {
 	if yttPattern.Match(text) {
 		return nil
@@ -54,8 +57,8 @@ func (r *reader) templateScopes(text []byte) []skipScope {
 	return scopes
 }
 
-// chartInputs returns the helpers and values of a Helm chart that one of its
-// templates can use. It returns nil for a file outside a templates directory.
+// chartInputs returns the helpers and values of a Helm chart that the given
+// template can use. It returns nil if file is not in a templates directory.
 func chartInputs(file string, template []byte) []byte {
 	dir := filepath.Dir(file)
 	for filepath.Base(dir) != "templates" {
@@ -88,7 +91,8 @@ func chartInputs(file string, template []byte) []byte {
 	return inputs
 }
 
-// readMatching returns the readable files of dir whose names match a pattern.
+// readMatching returns the contents of the files in dir whose names match
+// pattern. The entry for an unreadable file is nil.
 func readMatching(dir, pattern string) (texts [][]byte) {
 	entries, _ := os.ReadDir(dir) //nolint:errcheck // The walker reports unreadable directories.
 	for _, e := range entries {
@@ -99,7 +103,8 @@ func readMatching(dir, pattern string) (texts [][]byte) {
 	return texts
 }
 
-// readSmall returns the text of a regular file within the input limit, or nil.
+// readFileWithinLimit returns the content of a regular file as UTF-8. It
+// returns nil if the file cannot be read or is larger than maxInputBytes.
 func readFileWithinLimit(path string) []byte {
 	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() || info.Size() > maxInputBytes {
 		return nil
@@ -114,11 +119,13 @@ func readFileWithinLimit(path string) []byte {
 	return data
 }
 
-// otherIstioChart matches the charts around Istio that do not install istiod.
+// nonIstiodChartPattern matches the names of Istio-related charts that do not
+// install istiod.
 var nonIstiodChartPattern = regexp.MustCompile(`ztunnel|gateway|ingress|egress|cni|csr|kiali|(^|-)base$`)
 
-// installsIstiod reports whether a chart's meshConfig value configures the
-// mesh. Other charts, including ztunnel's, have a value of the same name.
+// installsIstiod reports whether the named chart installs istiod, so that its
+// meshConfig value configures the mesh. Other charts, including ztunnel's, have
+// a value of the same name.
 func installsIstiod(chart string) bool {
 	name := filepath.Base(chart)
 	return chart == "" || name == "ambient" || strings.Contains(name, "istiod") ||
@@ -132,8 +139,8 @@ func chartOf(spec *node) string {
 		source.stringField("chart"), source.stringField("path"))
 }
 
-// isOtherChartsValues reports whether a document with a meshConfig key holds
-// the values of a chart that does not install istiod.
+// isNonIstiodChartValues reports whether n, a document with a meshConfig key,
+// holds the values of a chart that does not install istiod.
 func isNonIstiodChartValues(file string, n *node) bool {
 	mesh := n.get("meshConfig")
 	if mesh == nil || n.get("kind") != nil {
@@ -149,10 +156,12 @@ func isNonIstiodChartValues(file string, n *node) bool {
 		!strings.Contains(name, "istiod") && strings.Contains(name, "ztunnel")
 }
 
-// embeddedPolicy matches a policy in the values of a release, as in extraObjects.
+// embeddedPolicyPattern matches a policy in the values of a Helm release, for
+// example in extraObjects.
 var embeddedPolicyPattern = regexp.MustCompile(`apiVersion\W{1,5}security\.istio\.io`)
 
-// skipEmbedded records policies that a release passes to its chart as values.
+// skipEmbeddedPolicies records as skipped input the policies that the Helm
+// release o passes to its chart as values.
 func (r *reader) skipEmbeddedPolicies(o *object) {
 	if o.Spec == nil || !r.options.Repository {
 		return
@@ -166,8 +175,8 @@ func (r *reader) skipEmbeddedPolicies(o *object) {
 	}
 }
 
-// isTemplateFile reports whether a file name is typical of the input of a tool
-// that generates manifests.
+// isTemplateFile reports whether name is a typical file name for the input of a
+// tool that generates manifests.
 func isTemplateFile(name string) bool {
 	return slices.Contains([]string{
 		".j2", ".jinja", ".jinja2", ".tpl", ".tftpl", ".tmpl", ".gotmpl", ".template", ".envsubst", ".erb",

@@ -8,28 +8,31 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// index finds what is in a Set by name, so that questions about big folders cost what they are about. It is made at the first question.
+// A setIndex holds lookup tables for a Set, so that the cost of a lookup does
+// not grow with the size of the input. It is built on first use.
 type setIndex struct {
 	once                 sync.Once
 	services             map[istio.Object]int
 	policies             map[string]int
 	policiesByScope      map[Scope][]int
-	workloadPolicies     map[string][]int   // policies without targetRefs by namespace
-	workloadsByNamespace map[string][]int   // workloads by namespace
-	workloadsByLabel     map[labelKey][]int // workloads
-	servicesBySelector   map[labelKey][]int // Services, by their selectors
+	workloadPolicies     map[string][]int // those without targetRefs, by namespace
+	workloadsByNamespace map[string][]int
+	workloadsByLabel     map[labelKey][]int
+	servicesBySelector   map[labelKey][]int
 	gateways             map[string]int
-	authentications      map[string][]int // RequestAuthentications by namespace
-	// toGateways is true if a policy names a Gateway.
+	authentications      map[string][]int // by namespace
+	// hasGatewayTargetRefs is true if any policy targets a Gateway.
 	hasGatewayTargetRefs bool
-	referencedTargets    []istio.Object        // by targetRefs, in the order of the policies
-	waypoints            func() []istio.Object // see Set.waypoints
+	referencedTargets    []istio.Object        // from targetRefs, in policy order
+	waypoints            func() []istio.Object // memoizes Set.findWaypoints
 }
 
-// label is one in a namespace.
+// A labelKey identifies a label name and value within a namespace.
 type labelKey struct{ namespace, name, value string }
 
-// rarest is the shortest of the lists that some labels have: whatever has all of them is in it.
+// shortestLabelList looks up each of labels in the table by and returns the
+// shortest resulting list. Every object that has all of the labels is in that
+// list.
 func shortestLabelList(by map[labelKey][]int, namespace string, labels map[string]string) []int {
 	var out []int
 	for name, value := range labels {
@@ -50,7 +53,7 @@ func (s *Set) index() *setIndex {
 		x.services, x.policies = map[istio.Object]int{}, map[string]int{}
 		x.policiesByScope, x.workloadPolicies, x.workloadsByNamespace = map[Scope][]int{}, map[string][]int{},
 			map[string][]int{}
-		for i := len(s.Mesh.Services) - 1; i >= 0; i-- { // of two of a name the first counts
+		for i := len(s.Mesh.Services) - 1; i >= 0; i-- { // the first definition of a name wins
 			x.services[s.Mesh.Services[i].Object] = i
 		}
 		for i := len(s.Policies) - 1; i >= 0; i-- {
@@ -107,7 +110,8 @@ func (s *Set) index() *setIndex {
 	return x
 }
 
-// service finds a Service of the input, nil if it is not there.
+// findService returns the Service or ServiceEntry o, or nil if it is not in the
+// input.
 func (s *Set) findService(o istio.Object) *istio.Service {
 	if i, ok := s.index().services[o]; ok {
 		return &s.Mesh.Services[i]
@@ -115,10 +119,12 @@ func (s *Set) findService(o istio.Object) *istio.Service {
 	return nil
 }
 
-// Service finds a Service or ServiceEntry of the input, nil if it is not there.
+// Service returns the Service or ServiceEntry o, or nil if it is not in the
+// input.
 func (s *Set) Service(o istio.Object) *istio.Service { return s.findService(o) }
 
-// Policy finds a policy by name, nil if there is none.
+// Policy returns the named AuthorizationPolicy, or nil if it is not in the
+// input.
 func (s *Set) Policy(namespace, name string) *Policy {
 	if i, ok := s.index().policies[namespace+"/"+name]; ok {
 		return &s.Policies[i]
@@ -126,7 +132,7 @@ func (s *Set) Policy(namespace, name string) *Policy {
 	return nil
 }
 
-// Gateway finds a Gateway of the input, nil if it is not there.
+// Gateway returns the named Gateway, or nil if it is not in the input.
 func (s *Set) Gateway(namespace, name string) *istio.Gateway {
 	if i, ok := s.index().gateways[namespace+"/"+name]; ok {
 		return &s.Mesh.Gateways[i]
@@ -134,10 +140,12 @@ func (s *Set) Gateway(namespace, name string) *istio.Gateway {
 	return nil
 }
 
-// NamesGateways tells whether any policy names a Gateway in targetRefs.
+// HasGatewayTargetRefs reports whether any policy has a Gateway in its
+// targetRefs.
 func (s *Set) HasGatewayTargetRefs() bool { return s.index().hasGatewayTargetRefs }
 
-// Selecting are the policies with a selector that may be for pods of a namespace.
+// SelectorPolicies returns the policies with a non-empty selector that can
+// apply to pods in namespace, including those in the root namespace.
 func (s *Set) SelectorPolicies(namespace string) []*Policy {
 	indexes := s.index().workloadPolicies[namespace]
 	if root := s.RootNamespace(); root != namespace {
@@ -152,7 +160,7 @@ func (s *Set) SelectorPolicies(namespace string) []*Policy {
 	return out
 }
 
-// Workloads are those of a namespace.
+// Workloads returns the workloads in namespace.
 func (s *Set) Workloads(namespace string) []*istio.Workload {
 	var out []*istio.Workload
 	for _, i := range s.index().workloadsByNamespace[namespace] {
@@ -161,7 +169,8 @@ func (s *Set) Workloads(namespace string) []*istio.Workload {
 	return out
 }
 
-// Selected are the workloads of a namespace that have some labels.
+// WorkloadsWithLabels returns the workloads in namespace that have all of the
+// given labels.
 func (s *Set) WorkloadsWithLabels(namespace string, labels map[string]string) []*istio.Workload {
 	if len(labels) == 0 {
 		return s.Workloads(namespace)
@@ -175,7 +184,9 @@ func (s *Set) WorkloadsWithLabels(namespace string, labels map[string]string) []
 	return out
 }
 
-// LeadsTo tells whether a Service of a namespace leads to pods that have some labels.
+// HasServiceSelecting reports whether namespace has a Service whose selector
+// includes all of the given labels, and which therefore routes to pods with
+// those labels.
 func (s *Set) HasServiceSelecting(namespace string, labels map[string]string) bool {
 	if len(labels) == 0 {
 		return slices.ContainsFunc(s.Mesh.Services, func(one istio.Service) bool {
@@ -187,11 +198,15 @@ func (s *Set) HasServiceSelecting(namespace string, labels map[string]string) bo
 	})
 }
 
-// gatewaysByNamespace is the release since which a policy for a Gateway has to be in its namespace, 1.25. Older ones find it by its name alone.
+// namespacedGatewayRefsSince is Istio 1.25, the first release in which a policy
+// that targets a Gateway must be in the Gateway's namespace. Older releases
+// match the Gateway by name only.
 const namespacedGatewayRefsSince istio.Version = 25 << 8
 
-// PoliciesFor are the policies that may apply to a target, in their order: those that name it or its waypoint, and for the proxy of a workload those
-// without targetRefs of its namespace and of the root namespace. All others package istio would leave out.
+// PoliciesFor returns the policies that may apply to t, in input order. These
+// are the policies that target t or its waypoint and, if t is a workload's
+// proxy, the policies without targetRefs in its namespace and in the root
+// namespace. Package istio would ignore all other policies.
 func (s *Set) PoliciesFor(t *istio.Target) []istio.Policy {
 	var out []istio.Policy
 	for _, i := range s.PolicyIndexesFor(t) {
@@ -200,7 +215,8 @@ func (s *Set) PoliciesFor(t *istio.Target) []istio.Policy {
 	return out
 }
 
-// PlacesFor is PoliciesFor with their places in Policies.
+// PolicyIndexesFor is like [Set.PoliciesFor] but returns indexes into
+// s.Policies.
 func (s *Set) PolicyIndexesFor(t *istio.Target) []int {
 	var indexes []int
 	if t.Version != istio.Newest && t.Version < namespacedGatewayRefsSince {
@@ -216,18 +232,23 @@ func (s *Set) PolicyIndexesFor(t *istio.Target) []int {
 	return slices.Compact(indexes)
 }
 
-// Scope is a way to attach policies: to an object that they name, or to the pods of a namespace (a Workload without a name), to all of them or by a label.
+// A Scope is a point to which policies can be attached. It is either an object
+// named in targetRefs or the pods of a namespace, represented as a Workload
+// without a name and optionally restricted by a label.
 type Scope struct {
 	istio.Object
-	Label string // such as app=cart: the last one of the selector
+	// Label is the selector's last label in sort order, such as app=cart.
+	Label string
 }
 
-// Attached are the policies of a scope, by their places in Policies.
+// PolicyIndexesInScope returns the indexes in s.Policies of the policies that
+// are attached to scope.
 func (s *Set) PolicyIndexesInScope(scope Scope) []int { return s.index().policiesByScope[scope] }
 
-// Scopes are those in which all policies are that may apply to a target.
+// Scopes returns the scopes that together contain all policies that may apply
+// to t.
 func (s *Set) Scopes(t *istio.Target) []Scope {
-	out := make([]Scope, 0, 8) // as many as a pod with three labels has
+	out := make([]Scope, 0, 8) // enough for a pod with three labels
 	for _, o := range t.Objects {
 		out = append(out, Scope{Object: o})
 	}
@@ -259,7 +280,8 @@ func (s *Set) Scopes(t *istio.Target) []Scope {
 	return out
 }
 
-// AuthenticationsFor are the RequestAuthentications that apply to a target, in their order.
+// AuthenticationsFor returns the RequestAuthentications that apply to t, in
+// input order.
 func (s *Set) AuthenticationsFor(t *Target) []*RequestAuthentication {
 	namespaces := []string{t.RootNamespace, t.Object.Namespace, t.Gateway.Namespace}
 	if t.Workload != nil {

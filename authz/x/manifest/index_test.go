@@ -6,7 +6,9 @@ import (
 	"testing"
 )
 
-// Pods are found by all labels of a selector, in their order, without a look at the others of the namespace.
+// TestWorkloadsWithLabelsUsesIndex verifies that workloads are matched on all
+// labels of a selector and returned in input order, without scanning the rest
+// of the namespace.
 func TestWorkloadsWithLabelsUsesIndex(t *testing.T) {
 	var text strings.Builder
 	for i := range 500 {

@@ -9,10 +9,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// A repository has objects that nobody could apply as they stand: of old releases, of exercises, with placeholders. One that was found in a folder is left out
-// unless policies rest on it.
+// Repositories contain objects that cannot be applied as written, for example
+// because they are for old releases, are part of an exercise, or contain
+// placeholders. Such an object is omitted if it was found in a directory and no
+// policy depends on it.
 
-// spared is such an object, with what is wrong with it.
+// An invalidObject is an object from a repository whose errors are deferred
+// until it is known whether a policy depends on it.
 type invalidObject struct {
 	istio.Object
 	isWaypoint bool
@@ -20,10 +23,13 @@ type invalidObject struct {
 	text       []byte
 }
 
-// inRepository tells whether the file was found in a folder of which parts may be left out: see [Options.Repository].
+// inRepository reports whether the current file was found in a directory whose
+// unreadable parts may be skipped. See [Options.Repository].
 func (r *reader) inRepository() bool { return r.fromDirectory && r.options.Repository }
 
-// spare takes back the errors from some on. They count again if a policy turns out to need the object.
+// deferErrors moves r.errors[from:], the errors of the object n, to
+// r.invalidObjects if n may be omitted. The errors are reinstated if a policy
+// turns out to depend on the object.
 func (r *reader) deferErrors(from int, n *node) {
 	if n.kind != kindObject {
 		return
@@ -45,7 +51,9 @@ func (r *reader) deferErrors(from int, n *node) {
 	})
 }
 
-// mayDecide knows a policy, also with a mistake in its kind, and what has a MeshConfig that some cluster takes.
+// mayAffectDecisions reports whether the invalid object n is a policy, possibly
+// with a misspelled kind, or contains a MeshConfig that a cluster could accept.
+// The parameter first is the object's first error.
 func mayAffectDecisions(n *node, first *Error) bool {
 	kind, spec := n.stringField("kind"), n.get("spec")
 	return SuggestName(kind, []string{"AuthorizationPolicy", "RequestAuthentication"}) != "" || isPolicyKind(kind) ||
@@ -55,7 +63,9 @@ func mayAffectDecisions(n *node, first *Error) bool {
 			(n.get("data").get("mesh") != nil || bytes.Contains(n.toJSON(), []byte(`"meshConfig":`)))
 }
 
-// settleSpared says of each what becomes of it, when all policies are known.
+// resolveInvalidObjects reinstates the errors of invalid waypoints and of the
+// invalid objects that policies depend on, and omits all other invalid objects.
+// It is called after all policies have been read.
 func (r *reader) resolveInvalidObjects() {
 	if len(r.invalidObjects) == 0 {
 		return
@@ -93,7 +103,9 @@ func (r *reader) resolveInvalidObjects() {
 	}
 }
 
-// settleDumps reads the configuration of Envoys that lies somewhere in a repository only if that has no policies: it would decide in their place.
+// resolveDeferredDumps reads the Envoy configurations found in a repository,
+// but only if the repository has no policies. Otherwise the configurations
+// would be evaluated instead of the policies.
 func (r *reader) resolveDeferredDumps() {
 	for _, d := range r.deferredDumps {
 		if len(r.set.Policies) > 0 {

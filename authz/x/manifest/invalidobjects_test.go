@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// Only who asks for it gets a Set that lacks something on which verdicts may rest.
+// TestSkippingRequiresRepositoryOption verifies that Load skips input that
+// decisions may depend on only if the caller sets Options.Repository.
 func TestSkippingRequiresRepositoryOption(t *testing.T) {
 	const policy = "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: a, namespace: " +
 		"shop}\nspec: {}\n"

@@ -1,6 +1,8 @@
 package manifest
 
-// The parts of the Kubernetes API that are read. Fields of type inert, and the names in `others`, are accepted and not looked at.
+// This file defines the parts of the Kubernetes API that the package reads.
+// Fields of type ignoredField, and the names listed in an "others" tag, are
+// accepted but not read.
 
 type objectHeader struct {
 	APIVersion string       `json:"apiVersion"`
@@ -45,7 +47,7 @@ type servicePort struct {
 	Protocol    string `json:"protocol"`
 	AppProtocol string `json:"appProtocol"`
 	Port        uint16 `json:"port"`
-	TargetPort  *node  `json:"targetPort"` // a number, or a name of a container's port
+	TargetPort  *node  `json:"targetPort"` // a number or a container port name
 
 	_ ignoredField `others:"nodePort"`
 }
@@ -58,7 +60,7 @@ type gatewaySpec struct {
 
 type podSpec struct {
 	ServiceAccountName string      `json:"serviceAccountName"`
-	ServiceAccount     string      `json:"serviceAccount"` // the old name of the same
+	ServiceAccount     string      `json:"serviceAccount"` // older name of serviceAccountName
 	Containers         []container `json:"containers"`
 	InitContainers     []container `json:"initContainers"`
 	HostNetwork        bool        `json:"hostNetwork"`
@@ -78,7 +80,8 @@ type podTemplate struct {
 	Spec     podSpec    `json:"spec"`
 }
 
-// workloadSpec is the spec of what makes pods by a template: Deployment, ReplicaSet, StatefulSet, DaemonSet and Job.
+// workloadSpec is the spec of a controller that creates pods from a template: a
+// Deployment, ReplicaSet, StatefulSet, DaemonSet or Job.
 type workloadSpec struct {
 	Template podTemplate `json:"template"`
 

@@ -11,7 +11,8 @@ import (
 
 const policyTemplate = "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: %}\n"
 
-// tree writes files; a name that ends in -> is a symbolic link to what its text names.
+// writeFileTree writes files to a temporary directory and returns its path. A
+// name that ends in "->" creates a symbolic link whose target is the map value.
 func writeFileTree(t *testing.T, files map[string]string) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -36,8 +37,9 @@ func writeFileTree(t *testing.T, files map[string]string) string {
 
 func policyNamed(name string) string { return strings.ReplaceAll(policyTemplate, "%", name) }
 
-// A directory is read with its subdirectories, by name; hidden files and directories are not, and links are followed, as those
-// of a mounted ConfigMap need it, but not round in circles.
+// TestLoadWalksDirectory verifies that directories are read recursively in name
+// order and that hidden entries are skipped. Symbolic links are followed, as a
+// mounted ConfigMap requires, but cycles are not.
 func TestLoadWalksDirectory(t *testing.T) {
 	dir := writeFileTree(t, map[string]string{
 		"b.yaml": policyNamed("b"), "a/z.yml": policyNamed("z"),
@@ -66,7 +68,8 @@ func TestLoadWalksDirectory(t *testing.T) {
 	}
 }
 
-// Several paths, standard input among them; and everything that is wrong is told at once.
+// TestLoadMultiplePathsAndStdin verifies that Load reads several paths
+// including standard input, and reports the errors of all of them together.
 func TestLoadMultiplePathsAndStdin(t *testing.T) {
 	dir := writeFileTree(t, map[string]string{
 		"one.yaml": policyNamed("one"), "bad.json": "{\n \"kind\": 1,\n}", "empty/x.txt": "",
@@ -97,7 +100,8 @@ func TestLoadMultiplePathsAndStdin(t *testing.T) {
 	}
 }
 
-// Aliases are expanded, though not without bounds.
+// TestYAMLAliasesAndInvalidDocuments verifies that YAML aliases are expanded
+// only up to a limit, and that malformed documents produce specific errors.
 func TestYAMLAliasesAndInvalidDocuments(t *testing.T) {
 	bomb := "a: &a [x, x, x, x, x, x, x, x, x, x]\n"
 	for c := 'b'; c < 'j'; c++ {
@@ -134,7 +138,8 @@ func TestYAMLAliasesAndInvalidDocuments(t *testing.T) {
 	}
 }
 
-// Whatever the bytes are, reading them ends, and ends with a set or with errors that have a text.
+// FuzzRead verifies that Read terminates for any input and returns either a Set
+// or an error with a message.
 func FuzzRead(f *testing.F) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil {
@@ -166,13 +171,14 @@ func FuzzRead(f *testing.F) {
 	})
 }
 
-// What a folder has of other tools is left out, and counted. A Kubernetes object with a mistake is none of that, whatever its kind: it may say who
-// enforces a policy.
+// TestLoadOmitsFilesOfOtherTools verifies that the files of other tools in a
+// directory are omitted and counted. An invalid Kubernetes object is still an
+// error, because it may determine which proxy enforces a policy.
 func TestLoadOmitsFilesOfOtherTools(t *testing.T) {
 	dir := writeFileTree(t, map[string]string{"p.yaml": policyNamed("one"), "mkdocs.yml": "site_name: docs",
 		"notes.yaml": "\tnot: yaml", "model.yaml": "apiVersion: serving.example/v1\nkind: Model\nimage: {user}/x",
 		"svc.yaml":     "{{ if .x }}\nkind: Service\n{{ end }}",
-		"snippet.yaml": "kind: Namespace\nmetadata: {name: shop}"}) // which kubectl does not take
+		"snippet.yaml": "kind: Namespace\nmetadata: {name: shop}"}) // kubectl would reject this
 	if set, err := Load([]string{dir}, Options{}); err != nil || set.OmittedCount != 5 || len(set.Policies) != 1 {
 		t.Errorf("%+v %v", set, err)
 	}
@@ -188,7 +194,9 @@ func TestLoadOmitsFilesOfOtherTools(t *testing.T) {
 	}
 }
 
-// A repository has what no cluster gets as it is: patches anywhere, charts and their values, and objects in several versions.
+// TestLoadRepositoryWithPatchesAndCharts loads a repository with files that are
+// never applied as written: patches in any directory, charts and their values,
+// and objects with several definitions.
 func TestLoadRepositoryWithPatchesAndCharts(t *testing.T) {
 	deployment := func(app string) string {
 		return "apiVersion: apps/v1\nkind: Deployment\nmetadata: {name: web}\nspec: {selector: {}, template: " +
@@ -223,7 +231,9 @@ func TestLoadRepositoryWithPatchesAndCharts(t *testing.T) {
 	}
 }
 
-// Repositories have MeshConfigs of several releases and meshes. What does not matter to policy is passed over, and each mesh is a version.
+// TestConflictingMeshConfigsBecomeVariants verifies that each MeshConfig in a
+// repository becomes a variant, and that unknown fields of other releases are
+// ignored unless they affect authorization.
 func TestConflictingMeshConfigsBecomeVariants(t *testing.T) {
 	mesh := func(text string) string {
 		return "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: istio, namespace: istio-system}\ndata:\n  " +
@@ -246,7 +256,9 @@ func TestConflictingMeshConfigsBecomeVariants(t *testing.T) {
 	}
 }
 
-// A kustomization that changes objects is built, if somebody can; one that lists them is not, since its files say where they stand.
+// TestKustomizationIsBuilt verifies that a kustomization is built if it
+// modifies objects and Options.Kustomize is set. One that only lists files is
+// not built, because reading the files preserves their locations.
 func TestKustomizationIsBuilt(t *testing.T) {
 	built := 0
 	o := Options{Kustomize: func(string) ([]byte, error) { built++; return []byte(policyNamed("built")), nil }}
@@ -265,7 +277,8 @@ func TestKustomizationIsBuilt(t *testing.T) {
 	}
 }
 
-// Who asks for a Service that names no namespace learns how to say where it is applied.
+// TestServiceWithoutNamespace verifies that choosing a Service whose manifest
+// has no namespace gives an error that explains how to set one.
 func TestServiceWithoutNamespace(t *testing.T) {
 	sources := []Source{
 		{
@@ -286,7 +299,9 @@ func TestServiceWithoutNamespace(t *testing.T) {
 	}
 }
 
-// A folder that is only a kustomization of files elsewhere is named as what it is, and so is an object that it may put into its namespace.
+// TestUnbuiltKustomizationErrors verifies the errors for a directory that
+// contains only a kustomization of external files, and for a target whose
+// namespace an unbuilt kustomization may change.
 func TestUnbuiltKustomizationErrors(t *testing.T) {
 	dir := writeFileTree(t, map[string]string{
 		"env/kustomization.yaml":  "namespace: shop\nresources: [../base, https://example.invalid/crds]\n",

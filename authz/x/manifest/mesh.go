@@ -12,7 +12,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// Labels that say who serves whom.
+// Labels that determine which proxies serve a Service or workload.
 const (
 	labelUseWaypoint        = "istio.io/use-waypoint"
 	labelUseWaypointNS      = "istio.io/use-waypoint-namespace"
@@ -27,24 +27,30 @@ const (
 
 type labels = map[string]string
 
-// meshReader keeps what waits for the namespaces' labels, which may come later in the input.
+// A meshState holds the mesh resources until the labels of all namespaces are
+// known, since a Namespace may appear later in the input. It also keeps the
+// details for which istio.Mesh has no fields.
 type meshState struct {
-	namespaces              map[string]labels
-	conflictingNamespaces   map[string]bool // namespaces that are defined in several ways
-	services                []parsedService
-	workloads               []parsedWorkload
-	portMappings            map[portKey]string
-	ingressUseWaypoint      map[istio.Object]string // the label of Services whether ingress gateways go through their waypoint
+	namespaces            map[string]labels
+	conflictingNamespaces map[string]bool // defined with different labels
+	services              []parsedService
+	workloads             []parsedWorkload
+	portMappings          map[portKey]string
+	// ingressUseWaypoint holds the value of the istio.io/ingress-use-waypoint
+	// label of each Service that has it.
+	ingressUseWaypoint      map[istio.Object]string
 	addresses               map[istio.Object]netip.Addr
-	classicGatewaySelectors []labels                  // that the pods of classic gateways have
-	routes                  map[istio.Object][]*Route // by the Service that they lead to
-	routeTables             map[string]*[]routeMatch  // of HTTPRoutes, by their parents and hosts
-	invalidObjects          map[istio.Object]*Error   // see Set.Mistaken
+	classicGatewaySelectors []labels                  // pod labels of classic gateways
+	routes                  map[istio.Object][]*Route // by destination Service
+	routeTables             map[string]*[]routeMatch  // HTTPRoute matches by parents and hosts
+	invalidObjects          map[istio.Object]*Error   // see Set.InvalidObjects
 	callers                 callerIndex
-	gatewayPodLabels        map[istio.Object]labels // that the pods of a Gateway get of it
+	gatewayPodLabels        map[istio.Object]labels // labels that a Gateway's pods inherit
 }
 
-// podPort is a port by the name that a workload's containers give it, or the port of a Service. What it leads to is a number, or for a Service such a name.
+// A portKey identifies a named container port of a workload or a numbered port
+// of a Service. In meshState.portMappings it maps to a port number or, for a
+// Service, possibly to the name of a container port.
 type portKey struct {
 	owner istio.Object
 	port  string
@@ -54,7 +60,7 @@ type parsedService struct {
 	istio.Service
 	place       Place
 	labels      labels
-	targetPorts map[string]string // of its ports, as written
+	targetPorts map[string]string // by Service port, as written
 }
 
 type parsedWorkload struct {
@@ -62,7 +68,7 @@ type parsedWorkload struct {
 	place       Place
 	annotations labels
 	pod         podSpec
-	hasOwner    bool // it belongs to something else that makes pods
+	hasOwner    bool // has ownerReferences
 }
 
 func (r *reader) readNamespace(o *object) {
@@ -85,7 +91,7 @@ func (r *reader) readService(o *object) {
 	}
 	to := map[string]string{}
 	for _, p := range spec.Ports {
-		if p.Protocol == "UDP" { // no proxy of the mesh sees it
+		if p.Protocol == "UDP" { // mesh proxies do not handle UDP
 			continue
 		}
 		name, _, _ := strings.Cut(p.Name, "-")
@@ -97,7 +103,7 @@ func (r *reader) readService(o *object) {
 			to[strconv.Itoa(int(p.Port))] = p.TargetPort.text
 		}
 	}
-	if ip, err := netip.ParseAddr(spec.ClusterIP); err == nil { // else it has none
+	if ip, err := netip.ParseAddr(spec.ClusterIP); err == nil { // otherwise it has no cluster IP
 		r.set.mesh.addresses[s.Object] = ip
 	}
 	r.set.mesh.services = append(r.set.mesh.services, parsedService{s, o.place, o.Metadata.Labels, to})
@@ -117,13 +123,14 @@ func (r *reader) readServiceEntry(o *object) {
 	}
 	r.set.mesh.callers.addHosts(s.Object, spec.GetHosts())
 	for _, a := range spec.GetAddresses() {
-		if ip, err := netip.ParseAddr(a); err == nil && !r.set.mesh.addresses[s.Object].IsValid() { // else it is a range
+		// Otherwise it is a CIDR range.
+		if ip, err := netip.ParseAddr(a); err == nil && !r.set.mesh.addresses[s.Object].IsValid() {
 			r.set.mesh.addresses[s.Object] = ip
 		}
 	}
 	to := map[string]string{}
 	for _, p := range spec.GetPorts() {
-		number := uint16(p.GetNumber()) // what is out of range is no port of any request
+		number := uint16(p.GetNumber()) // an out-of-range port matches no request
 		s.Ports = append(s.Ports, istio.Port{Number: number, HTTP: isHTTPPort(p.GetProtocol(), number)})
 		if p.GetTargetPort() != 0 {
 			to[strconv.Itoa(int(number))] = strconv.Itoa(int(p.GetTargetPort()))
@@ -132,8 +139,9 @@ func (r *reader) readServiceEntry(o *object) {
 	r.set.mesh.services = append(r.set.mesh.services, parsedService{s, o.place, o.Metadata.Labels, to})
 }
 
-// isHTTP is Istio's protocol selection: what is not declared is sniffed, save for the well-known ports of protocols in which
-// the server speaks first.
+// isHTTPPort reports whether Istio's protocol selection treats a port as HTTP.
+// A port with an undeclared protocol is sniffed and counts as HTTP, except for
+// the well-known ports of server-first protocols.
 func isHTTPPort(protocol string, port uint16) bool {
 	switch strings.ToLower(protocol) {
 	case "http", "http2", "grpc", "grpc-web", "kubernetes.io/h2c", "kubernetes.io/ws":
@@ -165,7 +173,7 @@ func (r *reader) readGateway(o *object) {
 	}
 }
 
-// workload reads a Pod, or what makes pods.
+// readWorkload reads a Pod or a pod controller such as a Deployment.
 func (r *reader) readWorkload(o *object) {
 	meta, pod := o.Metadata, podSpec{}
 	switch o.Kind {
@@ -198,7 +206,7 @@ func (r *reader) readWorkload(o *object) {
 			if name := p.stringField("name"); name != "" && p.get("containerPort") != nil {
 				at, to := portKey{workloadObject(meta.Namespace, meta.Name), name}, p.get("containerPort").text
 				if other, again := r.set.mesh.portMappings[at]; again && other != to {
-					to = "" // not known
+					to = "" // ambiguous
 				}
 				r.set.mesh.portMappings[at] = to
 			}
@@ -213,8 +221,9 @@ func (r *reader) readWorkload(o *object) {
 	r.set.mesh.callers.addCaller(o, r.set.mesh.workloads[len(r.set.mesh.workloads)-1])
 }
 
-// ownerOf is the name of the Deployment, StatefulSet and so on that a pod or ReplicaSet belongs to, or its own. The pods of one
-// owner are one workload.
+// ownerName returns the name of the controller, such as a Deployment or
+// StatefulSet, that owns a pod or ReplicaSet. It returns the object's own name
+// if there is no owner. All pods of one owner are treated as one workload.
 func ownerName(meta *objectMeta) string {
 	if len(meta.OwnerReferences) == 0 {
 		return meta.Name
@@ -226,11 +235,13 @@ func ownerName(meta *objectMeta) string {
 	return owner.Name
 }
 
-// placeMesh finds out which waypoint serves whom, when all namespaces are known.
+// resolveMesh determines the waypoint of each Service and workload. It is
+// called after all namespaces have been read.
 func (r *reader) resolveMesh() {
 	m := &r.set.Mesh
 	m.RootNamespace = r.set.RootNamespace()
-	// Whoever gives namespaces, services and gateways gives what there is; who gives less, a part of it.
+	// An input with Namespaces, Services and Gateways is assumed to describe
+	// the whole mesh. Any other input is partial.
 	m.Partial = len(r.set.mesh.namespaces) == 0 || len(r.set.mesh.services) == 0 || len(m.Gateways) == 0 ||
 		len(r.set.InvalidObjects) > 0
 	for name := range r.set.mesh.conflictingNamespaces {
@@ -245,11 +256,12 @@ func workloadObject(namespace, name string) istio.Object {
 	return istio.Object{Kind: "Workload", Namespace: namespace, Name: name}
 }
 
-// PodPort is the port on which the pods of a workload are dialled for a Service's port; 0 if that is not known.
+// PodPort returns the port on the pods of w to which the given Service port
+// routes. It returns 0 if that port is unknown.
 func (s *Set) PodPort(service istio.Object, port uint16, w *istio.Workload) uint16 {
 	to, ok := s.mesh.portMappings[portKey{service, strconv.Itoa(int(port))}]
 	if !ok {
-		return port // the same
+		return port // targetPort defaults to port
 	}
 	if name, ok := s.mesh.portMappings[portKey{workloadObject(w.Namespace, w.Name), to}]; ok {
 		to = name
@@ -261,7 +273,8 @@ func (s *Set) PodPort(service istio.Object, port uint16, w *istio.Workload) uint
 	return uint16(n)
 }
 
-// ServicePort is the port of a Service that leads to a port of its pods; 0 if the input tells of none.
+// ServicePort returns the port of service that routes to podPort, or 0 if the
+// input shows no such port.
 func (s *Set) ServicePort(service istio.Object, podPort uint16) uint16 {
 	svc := s.findService(service)
 	if svc == nil {
@@ -272,7 +285,8 @@ func (s *Set) ServicePort(service istio.Object, podPort uint16) uint16 {
 			return port.Number
 		}
 	}
-	for _, w := range s.WorkloadsWithLabels(service.Namespace, svc.Selector) { // which give ports names
+	// The workloads resolve named ports.
+	for _, w := range s.WorkloadsWithLabels(service.Namespace, svc.Selector) {
 		for _, port := range svc.Ports {
 			if s.PodPort(service, port.Number, w) == podPort {
 				return port.Number
@@ -282,7 +296,9 @@ func (s *Set) ServicePort(service istio.Object, podPort uint16) uint16 {
 	return 0
 }
 
-// IngressUsesWaypoint tells whether ingress gateways send what is for a Service through its waypoint. They do not unless a label says so.
+// IngressUsesWaypoint reports whether ingress gateways send traffic for service
+// through its waypoint. They do so only if the istio.io/ingress-use-waypoint
+// label on the Service or its Namespace enables it.
 func (s *Set) IngressUsesWaypoint(service istio.Object) bool {
 	value, own := s.mesh.ingressUseWaypoint[service]
 	if !own {
@@ -292,12 +308,15 @@ func (s *Set) IngressUsesWaypoint(service istio.Object) bool {
 	return err == nil && uses
 }
 
-// ModeIn is how pods of a namespace take part in the mesh if nothing of their own says otherwise.
+// NamespaceMode returns the data plane mode of the pods in namespace that do
+// not override it.
 func (s *Set) NamespaceMode(namespace string) istio.Mode {
 	return s.mesh.dataplaneMode(&parsedWorkload{Workload: istio.Workload{Namespace: namespace}})
 }
 
-// WaypointIn is the waypoint of Services of a namespace that name none themselves; known is false if the input does not have the namespace.
+// NamespaceWaypoint returns the waypoint of the Services in namespace that do
+// not specify their own. The result known is false if the Namespace is not in
+// the input.
 func (s *Set) NamespaceWaypoint(namespace string) (waypoint *istio.Object, known bool) {
 	return s.mesh.resolveWaypoint(namespace, nil), s.mesh.hasNamespace(namespace)
 }
@@ -317,7 +336,10 @@ func (m *meshState) resolveWaypoint(namespace string, own labels) *istio.Object 
 	}
 }
 
-// mode tells sidecars by the container, or by what the injector goes by. A pod with a sidecar is left alone by ztunnel.
+// dataplaneMode returns the data plane mode of w. It detects a sidecar from the
+// istio-proxy container or from the labels that the injector uses. A sidecar
+// takes precedence over ambient mode, because ztunnel ignores pods that have
+// one.
 func (m *meshState) dataplaneMode(w *parsedWorkload) istio.Mode {
 	ns := m.namespaces[w.Namespace]
 	for _, c := range slices.Concat(w.pod.Containers, w.pod.InitContainers) {
@@ -331,7 +353,8 @@ func (m *meshState) dataplaneMode(w *parsedWorkload) istio.Mode {
 	inject := cmp.Or(w.Labels[labelInject], w.annotations[labelInject])
 	ambient := cmp.Or(w.Labels[labelDataplaneMode], ns[labelDataplaneMode]) == "ambient"
 	switch {
-	case ns[labelInjection] == "disabled": // the injector is not called, whatever the pod says
+	case ns[labelInjection] == "disabled":
+		// The injector is not called, regardless of the pod's labels.
 	case inject == "true", inject != "false" && w.Labels[labelRevision] != "":
 		return istio.HasSidecar
 	case inject != "false" &&
@@ -347,7 +370,8 @@ func (m *meshState) dataplaneMode(w *parsedWorkload) istio.Mode {
 	return istio.NotInMesh
 }
 
-// knows tells whether the input has a namespace, without whose labels much is open.
+// hasNamespace reports whether the input defines the Namespace. If it does not,
+// the settings that depend on the Namespace's labels are unknown.
 func (m *meshState) hasNamespace(namespace string) bool {
 	_, ok := m.namespaces[namespace]
 	return ok

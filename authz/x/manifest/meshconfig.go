@@ -12,12 +12,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 )
 
-// isMeshConfig tells a document that is MeshConfig, or Helm values with one, by its keys.
+// isMeshConfig reports whether the keys of the document n identify it as a
+// MeshConfig or as Helm values that contain one.
 func isMeshConfig(n *node) bool {
 	return n.get("meshConfig") != nil || slices.ContainsFunc(n.members, isMeshConfigField)
 }
 
-// mostlyMeshConfig is isMeshConfig for a file that nobody has named: values of other charts share some words with MeshConfig.
+// isMostlyMeshConfig is a stricter form of isMeshConfig for files that were not
+// named explicitly. It requires a meshConfig key or a majority of MeshConfig
+// fields, because the values of other charts share some keys with MeshConfig.
 func isMostlyMeshConfig(n *node) bool {
 	count := 0
 	for _, m := range n.members {
@@ -33,10 +36,12 @@ func isMeshConfigField(m objectMember) bool {
 	return fields.ByJSONName(m.name) != nil || fields.ByName(protoreflect.Name(m.name)) != nil
 }
 
-// isMeshConfigMap knows the ConfigMap of an istiod; "istio-canary" is that of revision canary.
+// isMeshConfigMap reports whether name is the name of istiod's ConfigMap. For
+// example, "istio-canary" belongs to the revision canary.
 func isMeshConfigMap(name string) bool { return name == "istio" || strings.HasPrefix(name, "istio-") }
 
-// configMap reads MeshConfig out of istiod's ConfigMap: istio, or istio-<revision>.
+// readConfigMap reads the MeshConfig from istiod's ConfigMap, which is named
+// istio or istio-<revision>.
 func (r *reader) readConfigMap(o *object) {
 	r.recordVariables(o.node.get("data"))
 	mesh := o.node.get("data").get("mesh")
@@ -46,7 +51,7 @@ func (r *reader) readConfigMap(o *object) {
 	}
 	first := mesh.line
 	if !mesh.isBlockScalar {
-		first-- // the text begins on the line of the key
+		first-- // the value starts on the key's line
 	}
 	inner := &objectDecoder{}
 	p := parser{lineOffset: first, onError: func(line int, problem string) {
@@ -64,8 +69,9 @@ func (r *reader) readConfigMap(o *object) {
 	o.errs = append(o.errs, inner.errs...)
 }
 
-// operator reads MeshConfig out of what installs Istio: an IstioOperator, the Istio of the Sail operator, or a release of its Helm chart by Flux or Argo CD.
-// The other fields do not matter here.
+// readInstallConfig reads the MeshConfig from a resource that installs Istio:
+// an IstioOperator, the Sail operator's Istio resource, or a Flux or Argo CD
+// release of the Helm chart. All other fields are ignored.
 func (r *reader) readInstallConfig(o *object) {
 	r.skipEmbeddedPolicies(o)
 	if !installsIstiod(chartOf(o.Spec)) && !strings.Contains(o.Metadata.Name, "istiod") {
@@ -102,12 +108,14 @@ func (r *reader) readMeshConfig(p *objectDecoder, path string, n *node, at Place
 	r.set.MeshConfig, r.meshConfigPlace = config, at
 }
 
-// decisive are the fields of MeshConfig that say something about policy.
+// policyRelevantFields lists the MeshConfig fields that affect authorization.
 var policyRelevantFields = []string{
 	"rootNamespace", "trustDomain", "trustDomainAliases", "extensionProviders", "pathNormalization",
 }
 
-// mattering leaves out fields that cannot be read and do not matter to policy: a repository has MeshConfigs of all releases.
+// dropIrrelevantInvalidFields returns a copy of the MeshConfig n without the
+// fields that cannot be decoded and do not affect authorization. A repository
+// can contain MeshConfigs for many Istio releases.
 func (r *reader) dropIrrelevantInvalidFields(path string, n *node, at Place) *node {
 	out := *n
 	out.members = slices.DeleteFunc(slices.Clone(n.members), func(m objectMember) bool {
@@ -123,18 +131,21 @@ func (r *reader) dropIrrelevantInvalidFields(path string, n *node, at Place) *no
 	return &out
 }
 
-// RootNamespace of the mesh.
+// RootNamespace returns the mesh's root namespace, which defaults to
+// istio-system.
 func (s *Set) RootNamespace() string {
 	return cmp.Or(s.MeshConfig.GetRootNamespace(), "istio-system")
 }
 
-// TrustDomains are the mesh's trust domain, cluster.local unless MeshConfig says otherwise, and its aliases.
+// TrustDomains returns the mesh's trust domain followed by its aliases. The
+// trust domain defaults to cluster.local.
 func (s *Set) TrustDomains() []string {
 	return append([]string{cmp.Or(s.MeshConfig.GetTrustDomain(), "cluster.local")},
 		s.MeshConfig.GetTrustDomainAliases()...)
 }
 
-// PathNormalization is the mode that MeshConfig asks for, BASE unless it says otherwise.
+// PathNormalization returns the path normalization mode from MeshConfig, which
+// defaults to BASE.
 func (s *Set) PathNormalization() string {
 	switch n := s.MeshConfig.GetPathNormalization().GetNormalization(); n {
 	case meshconfig.MeshConfig_ProxyPathNormalization_DEFAULT:
@@ -144,7 +155,8 @@ func (s *Set) PathNormalization() string {
 	}
 }
 
-// Normalization gives the steps of a mode of MeshConfig.
+// ParseNormalization returns the normalization options for a MeshConfig path
+// normalization mode, such as MERGE_SLASHES.
 func ParseNormalization(mode string) (pathnorm.Options, error) {
 	switch mode {
 	case "NONE":

@@ -8,7 +8,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// Targets are the Services, ServiceEntries and Gateways of the input, and those that policies name.
+// Targets returns the Services, ServiceEntries and Gateways in the input,
+// followed by the objects that policies refer to in targetRefs.
 func (s *Set) Targets() []istio.Object {
 	var out []istio.Object
 	for i := range s.Mesh.Services {
@@ -23,7 +24,8 @@ func (s *Set) Targets() []istio.Object {
 	return append(out, s.referencedTargets()...)
 }
 
-// HasKind tells whether the input has Services, ServiceEntries or Gateways of a namespace.
+// HasKind reports whether the input has an object of the given kind in
+// namespace. The kind must be Service, ServiceEntry or Gateway.
 func (s *Set) HasKind(kind, namespace string) bool {
 	return slices.ContainsFunc(s.Mesh.Services, func(o istio.Service) bool {
 		return o.Kind == kind && o.Namespace == namespace
@@ -32,26 +34,31 @@ func (s *Set) HasKind(kind, namespace string) bool {
 			slices.ContainsFunc(s.Mesh.Gateways, func(g istio.Gateway) bool { return g.Namespace == namespace })
 }
 
-// Selects tells whether any policy has no targetRefs, and so is for pods.
+// HasWorkloadPolicies reports whether any policy has no targetRefs and
+// therefore applies to pods.
 func (s *Set) HasWorkloadPolicies() bool { return len(s.index().workloadPolicies) > 0 }
 
-// HasNamespace tells whether the input has anything in a namespace.
+// HasNamespace reports whether the input defines the named namespace or has a
+// workload, policy or target in it.
 func (s *Set) HasNamespace(name string) bool {
 	return s.mesh.hasNamespace(name) ||
 		len(s.index().workloadsByNamespace[name])+len(s.index().workloadPolicies[name]) > 0 ||
 		slices.ContainsFunc(s.Targets(), func(o istio.Object) bool { return o.Namespace == name })
 }
 
-// Unnamed tells whether the input has an object of a kind and name that names no namespace: it is taken to be in "default", and kubectl may put it anywhere.
-// Workloads of any name have "".
+// LacksNamespace reports whether the input has an object with the given kind
+// and name that does not specify a namespace. Such an object is assumed to be
+// in "default", but kubectl could apply it to any namespace. The kind
+// "Workload" with an empty name matches any workload.
 func (s *Set) LacksNamespace(kind, name string) bool { return s.missingNamespace[kind+"/"+name] }
 
-// HasTokens tells whether any RequestAuthentication is for a target.
+// HasAuthentication reports whether any RequestAuthentication applies to t.
 func (s *Set) HasAuthentication(t *Target) bool { return len(s.AuthenticationsFor(t)) > 0 }
 
-// Nearest finds the name that was probably meant, "" if none is near.
+// SuggestName returns the element of known that name is probably a misspelling
+// of, or "" if no element is similar enough.
 func SuggestName(name string, known []string) string {
-	best, distance := "", len(name)/3+1 // about one slip in three letters
+	best, distance := "", len(name)/3+1 // about one typo per three letters
 	for _, k := range known {
 		if strings.EqualFold(strings.ReplaceAll(k, "_", ""), strings.ReplaceAll(name, "_", "")) ||
 			k == name+"s" || name == k+"s" {
@@ -64,14 +71,16 @@ func SuggestName(name string, known []string) string {
 	return best
 }
 
-// Closest finds the name that differs least. There has to be one.
+// ClosestName returns the element of known with the smallest edit distance to
+// name. It panics if known is empty.
 func ClosestName(name string, known []string) string {
 	return slices.MinFunc(known, func(a, b string) int {
 		return cmp.Compare(editDistance(name, a), editDistance(name, b))
 	})
 }
 
-// editDistance counts insertions, deletions, replacements and swaps of neighbours.
+// editDistance returns the number of insertions, deletions, substitutions and
+// transpositions of adjacent bytes needed to turn a into b.
 func editDistance(a, b string) int {
 	rows := make([][]int, len(a)+1)
 	for i := range rows {

@@ -6,18 +6,22 @@ import (
 	"strings"
 )
 
-// node is a value of the input with its line. YAML and JSON are both read into it, so that what follows is written once.
-type node struct { // of 80 bytes, since a big folder has millions
+// A node is a parsed YAML or JSON value with its line number. Both formats are
+// parsed into nodes so that the rest of the package handles only one
+// representation.
+type node struct { // 80 bytes; large inputs have millions
 	line          int
 	kind          nodeKind
-	isBlockScalar bool   // a YAML block scalar, whose text begins on the line after
-	hasComment    bool   // an entry of a list with a comment right before it
-	text          string // of a string; of a number or boolean as in JSON
+	isBlockScalar bool   // the text starts on the next line
+	hasComment    bool   // list item preceded by a comment
+	text          string // string value, or JSON number or boolean
 	members       []objectMember
 	items         []*node
 }
 
-// written is a number or boolean as it stands in the input. Where that is another text than in JSON, it is the name of a member.
+// originalText returns a number or boolean as it was spelled in the input. If
+// that spelling differs from the JSON form, the parser stores it as the name of
+// the node's only member.
 func (n *node) originalText() string {
 	if (n.kind == kindNumber || n.kind == kindBool) && len(n.members) > 0 {
 		return n.members[0].name
@@ -46,7 +50,8 @@ func (k nodeKind) String() string {
 	return [...]string{"null", "a string", "a number", "a boolean", "an object", "a list"}[k]
 }
 
-// get returns a member's value, nil if there is none or n is no object.
+// get returns the value of the named member, or nil if n is not an object or
+// has no such member.
 func (n *node) get(name string) *node {
 	if n == nil {
 		return nil
@@ -59,7 +64,7 @@ func (n *node) get(name string) *node {
 	return nil
 }
 
-// elements of a list, none if n is no list.
+// elements returns the items of the list n, or nil if n is not a list.
 func (n *node) elements() []*node {
 	if n == nil {
 		return nil
@@ -67,7 +72,8 @@ func (n *node) elements() []*node {
 	return n.items
 }
 
-// str returns the text of a string member, "" if there is none.
+// stringField returns the value of the named member, or "" if the member is
+// missing or is not a string.
 func (n *node) stringField(name string) string {
 	if v := n.get(name); v != nil && v.kind == kindString {
 		return v.text
@@ -75,13 +81,15 @@ func (n *node) stringField(name string) string {
 	return ""
 }
 
-// line of the deepest part of the path that is there. A path is like spec.rules[0].to or metadata.labels[app.kubernetes.io/name].
+// lineOf returns the line of the deepest element of path that exists in n. A
+// path has the form spec.rules[0].to or
+// metadata.labels[app.kubernetes.io/name].
 func (n *node) lineOf(path string) int {
 	line, _ := n.findLine(path)
 	return line
 }
 
-// find is lineOf, and tells whether the whole path is there.
+// findLine is like lineOf but also reports whether the whole path exists.
 func (n *node) findLine(path string) (line int, exists bool) {
 	line = n.line
 	for n != nil && path != "" {
@@ -109,7 +117,8 @@ func (n *node) findLine(path string) (line int, exists bool) {
 	return line, n != nil && path == ""
 }
 
-// valueAt is what stands at a path without brackets in its names, such as spec.rules[0]; nil if nothing does.
+// valueAt returns the value at path, such as spec.rules[0], or nil if there is
+// none. The names in path must not contain dots or brackets.
 func (n *node) valueAt(path string) *node {
 	for _, step := range strings.FieldsFunc(path, func(c rune) bool { return c == '.' || c == '[' || c == ']' }) {
 		if n != nil {
@@ -134,7 +143,7 @@ func (n *node) child(step string) (*node, int) {
 	return nil, 0
 }
 
-// json writes the value as JSON.
+// toJSON returns the JSON encoding of n.
 func (n *node) toJSON() []byte { return n.appendJSON(nil) }
 
 func (n *node) appendJSON(b []byte) []byte {
@@ -167,11 +176,12 @@ func (n *node) appendJSON(b []byte) []byte {
 }
 
 func appendJSONString(b []byte, s string) []byte {
-	if !strings.ContainsFunc(s, func(c rune) bool { return c < ' ' || c > '~' || c == '"' || c == '\\' }) { // as nearly all are
+	// Fast path: nothing to escape.
+	if !strings.ContainsFunc(s, func(c rune) bool { return c < ' ' || c > '~' || c == '"' || c == '\\' }) {
 		return append(append(append(b, '"'), s...), '"')
 	}
 	text, err := json.Marshal(s)
-	if err != nil { // a string always has a JSON form
+	if err != nil { // unreachable: strings always marshal
 		return append(b, `""`...)
 	}
 	return append(b, text...)

@@ -10,22 +10,27 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// handler reads the rest of an object whose head is read.
+// A kindHandler describes a supported Kubernetes kind and reads the body of its
+// objects after the header has been decoded.
 type kindHandler struct {
-	group              string   // of the API
-	versions           []string // those that are understood
-	clusterScoped      bool     // has no namespace
-	extraFields        []string // fields beside metadata, spec and status
-	read               func(r *reader, o *object)
-	affectsEnforcement bool // it says where policies are enforced, and not only that there are pods
+	group         string   // API group
+	versions      []string // supported API versions
+	clusterScoped bool     // objects have no namespace
+	extraFields   []string // other than metadata, spec and status
+	read          func(r *reader, o *object)
+	// affectsEnforcement is true if objects of this kind determine where
+	// policies are enforced, and false if they only describe pods.
+	affectsEnforcement bool
 }
 
-// isUsed tells whether anything of the object counts. Of all ConfigMaps only the mesh's does.
+// isRelevant reports whether o contributes to the Set. Of all ConfigMaps, only
+// istiod's does.
 func (o *object) isRelevant() bool {
 	return o.Kind != "ConfigMap" || isMeshConfigMap(o.Metadata.Name)
 }
 
-// kinds that concern policy. Everything else is passed over.
+// newKindHandlers returns the handlers for the kinds that affect authorization,
+// keyed by kind. All other kinds are ignored.
 func newKindHandlers() map[string]kindHandler {
 	pods := func(r *reader, o *object) { r.readWorkload(o) }
 	return map[string]kindHandler{
@@ -69,16 +74,16 @@ func newKindHandlers() map[string]kindHandler {
 	}
 }
 
-// object is one Kubernetes object that is being read.
+// An object is a Kubernetes object that is being read.
 type object struct {
 	objectHeader
 	objectDecoder
 	place           Place
 	node            *node
-	firstDefinition *definition // of the same name, before this one
+	firstDefinition *definition // earlier object with the same name
 }
 
-// String is what messages call it.
+// String returns the kind, namespace and name of o for use in messages.
 func (o *object) String() string {
 	name := o.Metadata.Name
 	if o.Metadata.Namespace != "" && name != "" {
@@ -91,7 +96,8 @@ func (r *reader) originOf(o *object) origin {
 	return origin{o.place, r.currentSpan, r.reparser, r.findProvenance(o)}
 }
 
-// object reads an object. Kind and version stand in for what an item of a typed list leaves out.
+// readObject reads the Kubernetes object n. The parameters kind and version are
+// the defaults for an item of a typed list that omits them.
 func (r *reader) readObject(at Place, n *node, kind, version string) {
 	n = withNamespace(n, r.namespaceOverride)
 	o := &object{objectDecoder: objectDecoder{root: n, fieldCache: r.fieldCache}, place: at, node: n}
@@ -116,7 +122,7 @@ func (r *reader) readObject(at Place, n *node, kind, version string) {
 	})
 	o.decode("", &rest, &o.objectHeader)
 	switch {
-	case o.Kind == "IstioOperator": // a file for istioctl install has no metadata
+	case o.Kind == "IstioOperator": // istioctl install needs no metadata
 	case o.Metadata.Name == "" && len(o.errs) == 0:
 		o.objectDecoder.errorAt("metadata", "name is missing")
 	case h.clusterScoped:
@@ -144,15 +150,18 @@ func (r *reader) readObject(at Place, n *node, kind, version string) {
 			return
 		}
 	}
-	h.read(r, o)                                                                // also when there are problems already, to find all of them
-	if len(o.errs) > 0 && slices.Contains([]string{"CronJob", "Job"}, o.Kind) { // who sends nothing but requests is of no matter to policy
+	// Even after errors, to report them all.
+	h.read(r, o)
+	// A Job only sends requests, so no policy depends on it.
+	if len(o.errs) > 0 && slices.Contains([]string{"CronJob", "Job"}, o.Kind) {
 		r.omit(at, o.String(), "is invalid: "+o.errs[0].Problem)
 		return
 	}
 	r.collectErrors(at, o.String(), &o.objectDecoder)
 }
 
-// unnamed remembers an object that names no namespace, unless the caller knows where it is applied.
+// recordMissingNamespace records that o does not specify a namespace, unless
+// the caller provided one in Options.Namespace.
 func (r *reader) recordMissingNamespace(o *object) {
 	if r.options.Namespace != defaultNamespace {
 		return
@@ -163,10 +172,12 @@ func (r *reader) recordMissingNamespace(o *object) {
 	}
 }
 
-// unfilled reports what another program was to fill in: such a policy would be for a namespace or a client that there is not.
+// reportPlaceholders reports the unresolved template placeholders in n. A
+// policy with such a placeholder would refer to a namespace or client that does
+// not exist.
 func (o *object) reportPlaceholders(path string, n *node) {
 	if n.isFreeOfPlaceholders() {
-		return // as nearly all are, of which no path is needed
+		return // common case; avoids building paths
 	}
 	if n.kind == kindString && placeholderPattern.MatchString(n.text) {
 		o.objectDecoder.errorAt(path, "%s is an unresolved placeholder; pass the rendered file instead",
@@ -180,7 +191,8 @@ func (o *object) reportPlaceholders(path string, n *node) {
 	}
 }
 
-// filled tells whether nothing in it is a placeholder.
+// isFreeOfPlaceholders reports whether no string in n contains a template
+// placeholder.
 func (n *node) isFreeOfPlaceholders() bool {
 	return n == nil ||
 		(n.kind != kindString || !strings.ContainsAny(n.text, "${") || !placeholderPattern.MatchString(n.text)) &&
@@ -192,7 +204,8 @@ func isPolicyKind(kind string) bool {
 	return kind == "AuthorizationPolicy" || kind == "RequestAuthentication"
 }
 
-// isSecurity reports whether a kind belongs to security.istio.io.
+// isSecurityKind reports whether kind belongs to the API group
+// security.istio.io.
 func isSecurityKind(kind string) bool { return isPolicyKind(kind) || kind == "PeerAuthentication" }
 
 func (o *object) loadName(n *node) string {
@@ -201,7 +214,9 @@ func (o *object) loadName(n *node) string {
 	return o.String()
 }
 
-// handlerOf finds out whether the object concerns policy. One that does but is spelled wrong is a problem, not passed over.
+// handlerOf returns the handler for o's kind, or false if o is not read as one
+// of the supported kinds. A supported kind with a misspelled name or an
+// unsupported version is reported as an error instead of being ignored.
 func (r *reader) handlerOf(o *object) (kindHandler, bool) {
 	group, version, ok := strings.Cut(o.APIVersion, "/")
 	if !ok {
@@ -209,7 +224,8 @@ func (r *reader) handlerOf(o *object) (kindHandler, bool) {
 	}
 	h, known := r.kindHandlers[o.Kind]
 	foreignGroup := group != "" && !strings.Contains(group, "istio") &&
-		SuggestName(group, []string{"security.istio.io"}) == "" // as Linkerd's policy.linkerd.io
+		// Such as Linkerd's policy.linkerd.io.
+		SuggestName(group, []string{"security.istio.io"}) == ""
 	switch {
 	case len(r.options.OnlyKinds) > 0 && !slices.Contains(r.options.OnlyKinds, o.Kind):
 		r.ignore(o.place, o.loadName(o.node), "is not needed by this command")
@@ -277,7 +293,8 @@ func (r *reader) readAuthentication(o *object) {
 	}
 }
 
-// spec decodes the spec of a kind without a protobuf message.
+// decodeSpec decodes the spec of a kind that has no protobuf message, and
+// reports whether it succeeded.
 func (o *object) decodeSpec(into any) bool {
 	if o.Spec == nil {
 		return true

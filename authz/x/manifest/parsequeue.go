@@ -8,16 +8,20 @@ import (
 	"runtime"
 )
 
-// queue parses files on all processors, and takes them in their order. Big folders are slow to parse and quick to understand.
+// A parseQueue parses files concurrently on all CPUs and passes them to the
+// reader in input order. For large directories, parsing takes much longer than
+// interpreting the result.
 type parseQueue struct {
 	reader  *reader
 	pending []func(*reader)
 }
 
-// ahead is how many files are parsed before they are taken: enough to keep the processors busy beside a long one, and no more than fits into little memory.
+// parseAheadLimit returns how many files may be parsed before the reader
+// consumes them. The limit keeps all CPUs busy while a large file is being
+// parsed, and keeps memory use low.
 func parseAheadLimit() int { return 16 * runtime.GOMAXPROCS(0) }
 
-// add does something when all that came before has been taken.
+// enqueue schedules f to run after all previously queued functions.
 func (q *parseQueue) enqueue(f func(*reader)) {
 	q.pending = append(q.pending, f)
 	if len(q.pending) > parseAheadLimit() {
@@ -30,7 +34,8 @@ func (q *parseQueue) enqueueError(file, problem string) {
 	q.enqueue(func(r *reader) { r.addFileError(file, problem) })
 }
 
-// source reads a piece of input and parses it, at once and beside others.
+// enqueueSource starts a goroutine that calls read and parses the result, and
+// queues the parsed file for the reader.
 func (q *parseQueue) enqueueSource(read func() (Source, error), fromDirectory bool) {
 	done := make(chan func(*reader), 1)
 	go func() {
@@ -56,11 +61,11 @@ func (q *parseQueue) finish() (*Set, error) {
 	return q.reader.finish()
 }
 
-// parsed is a file as nodes, or what is wrong with it.
+// A parsedFile holds the documents of a file and the errors from parsing it.
 type parsedFile struct {
 	documents []document
 	errors    Errors
-	text      []byte // in UTF-8; nil for what has no text
+	text      []byte // UTF-8 content; nil if not decodable
 }
 
 type document struct {
@@ -69,7 +74,7 @@ type document struct {
 	span sourceSpan
 }
 
-// parse reads JSON values, or a YAML stream.
+// parseSource parses s as a stream of JSON values or YAML documents.
 func parseSource(s Source) parsedFile {
 	data, err := toUTF8(s.Data)
 	if err != nil {
@@ -98,7 +103,8 @@ func parseSource(s Source) parsedFile {
 	return out
 }
 
-// source takes a file that has been parsed.
+// readParsedFile reads the documents in p, which was parsed from s, and handles
+// its parse errors.
 func (r *reader) readParsedFile(s Source, p parsedFile) {
 	if r.inRepository() && bytes.Contains(p.text, []byte("#@")) && yttPattern.Match(p.text) {
 		r.skipFile(s.Name, p.text, "is a ytt template; pass the output of ytt instead")
@@ -122,5 +128,7 @@ func (r *reader) readParsedFile(s Source, p parsedFile) {
 	}
 }
 
-// placeholder is what other programs fill in: ${NAMESPACE} (envsubst, Flux), $(NAMESPACE) (kustomize), {{ .Values.namespace }} (Helm).
+// placeholderPattern matches the placeholders that other tools substitute:
+// ${NAMESPACE} (envsubst, Flux), $(NAMESPACE) (kustomize) and {{
+// .Values.namespace }} (Helm).
 var placeholderPattern = regexp.MustCompile(`\$\{[A-Za-z_]\w*[^}]*\}|\$\([A-Z_]+\)|\{\{[^}]*\}\}`)

@@ -11,9 +11,12 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// message reads a protobuf message from its JSON form. Names are those of the JSON form alone, as the API server has them, or
-// with both also those of the proto file, as Istio reads MeshConfig. Then fields that are not known are passed over, as istiod does with those of other releases,
-// unless one that is known has nearly the name.
+// decodeProto decodes n into a protobuf message. By default it accepts only
+// JSON field names, as the API server does.
+//
+// If lenient is true, it also accepts proto field names, as Istio does for
+// MeshConfig. It then ignores unknown fields, as istiod does for fields of
+// other releases, unless the name looks like a misspelling of a known field.
 func (p *objectDecoder) decodeProto(path string, n *node, into proto.Message, lenient bool) {
 	if n == nil || n.kind == kindNull {
 		return
@@ -30,12 +33,14 @@ func (p *objectDecoder) decodeProto(path string, n *node, into proto.Message, le
 
 var protoPositionPattern = regexp.MustCompile(`^proto:[\s\x{a0}]*(syntax error )?(\(line \d+:\d+\): )?`)
 
-// protoError is the text of an error of protojson without its position, which is in a text that nobody has seen.
+// protoErrorMessage returns the message of a protojson error without its
+// position, which refers to intermediate JSON that the user never sees.
 func protoErrorMessage(err error) string {
 	return strings.ReplaceAll(protoPositionPattern.ReplaceAllString(err.Error(), ""), "\u00a0", " ")
 }
 
-// checkMessage finds what protojson would refuse, by path, and all of it.
+// checkMessage reports everything in n that protojson would reject. Unlike
+// protojson, it finds all errors and reports them with their field paths.
 func (p *objectDecoder) checkMessage(path string, n *node, m protoreflect.MessageDescriptor, lenient bool) {
 	if isWellKnownType(m) || n.kind == kindNull {
 		return
@@ -97,7 +102,9 @@ func (p *objectDecoder) checkValue(path string, n *node, f protoreflect.FieldDes
 	case protoreflect.EnumKind:
 		values := f.Enum().Values()
 		if n.kind == kindNumber {
-			return // protojson takes it, and so does the API server where the schema allows integers
+			// protojson accepts a number, as does the API server where the
+			// schema allows integers.
+			return
 		}
 		if !p.expectString(path, n) || values.ByName(protoreflect.Name(n.text)) != nil {
 			return
@@ -110,13 +117,14 @@ func (p *objectDecoder) checkValue(path string, n *node, f protoreflect.FieldDes
 	}
 }
 
-// isWellKnown is for messages with a JSON form of their own, such as durations and structs.
+// isWellKnownType reports whether m is a well-known type with a special JSON
+// form, such as Duration or Struct.
 func isWellKnownType(m protoreflect.MessageDescriptor) bool {
 	return m.FullName().Parent() == "google.protobuf"
 }
 
-// normalizeDuration rewrites a Go duration such as "500ms" or "1m30s" as seconds.
-// istiod accepts that syntax, but protojson does not.
+// normalizeDuration rewrites a Go duration such as "500ms" or "1m30s" as
+// seconds. istiod accepts that syntax, but protojson does not.
 func normalizeDuration(n *node) {
 	if d, err := time.ParseDuration(n.text); err == nil && n.kind == kindString {
 		if text := strconv.FormatFloat(d.Seconds(), 'f', 9, 64) + "s"; text != n.text {

@@ -7,13 +7,18 @@ import (
 	"strings"
 )
 
-// What a kustomization builds has lines that nobody wrote. So the policies of it are named by the files that it takes them from, and by its patches.
+// Line numbers in the output of a kustomization do not correspond to any file
+// that a user can edit. Built policies are therefore located by the source
+// files and patches from which they were generated.
 
-// writings are the policies in the files that a kustomization takes, also by other kustomizations.
+// kustomizeSources holds the policies and patches in the files that a
+// kustomization includes, directly or through other kustomizations.
 type kustomizeSources struct {
-	objects       map[string][]*document // by kind/name
-	patches       map[string][]*document // likewise, in the order in which they are applied
-	opaquePatches []Place                // patches of policies that stand in a kustomization, or are lists of operations
+	objects map[string][]*document // by kind/name
+	patches map[string][]*document // by kind/name, in application order
+	// opaquePatches holds the locations of policy patches that are inline in a
+	// kustomization or are lists of JSON patch operations.
+	opaquePatches []Place
 	visitedDirs   map[string]bool
 }
 
@@ -54,7 +59,8 @@ func (d *document) key() string {
 	return d.stringField("kind") + "/" + d.get("metadata").stringField("name")
 }
 
-// policiesIn are those of a file; none if it cannot be read, which the build tells.
+// policiesIn returns the policies in the file at path. It returns nil if the
+// file cannot be read; the kustomize build reports that error.
 func policiesIn(path string) []*document {
 	if info, err := os.Stat(path); err != nil || info.Size() > maxInputBytes || !isManifest(path) {
 		return nil
@@ -72,7 +78,8 @@ func policiesIn(path string) []*document {
 	return out
 }
 
-// policyPatches are the patches of policies that a folder's kustomization has: files that are merged into them, and the places of all others.
+// policyPatches returns the policy patches of the kustomization in dir: the
+// documents of its merge patch files, and the locations of all other patches.
 func policyPatches(dir string) (merged []*document, others []Place) {
 	n, file := findKustomization(dir)
 	for _, field := range patchFields {
@@ -95,20 +102,23 @@ func policyPatches(dir string) (merged []*document, others []Place) {
 	return merged, others
 }
 
-// writing is where one built policy comes from.
+// A provenance records the sources from which a kustomization built one policy.
 type provenance struct {
 	built         *node
-	layers        []*document // the object, and the patches of it
+	layers        []*document // the base object, then its patches
 	opaquePatches []Place
 }
 
-// writtenAs finds the object that a built one was made of: by its kind and its name, which the kustomization may have put something before or after.
+// findProvenance finds the source object from which o was built. It matches by
+// kind and name, allowing for a prefix or suffix that the kustomization added
+// to the name. It returns nil if there is no match.
 func (r *reader) findProvenance(o *object) *provenance {
 	if r.kustomizeSources == nil {
 		return nil
 	}
 	all := r.kustomizeSources.objects[o.Kind+"/"+o.Metadata.Name]
-	for size := len(o.Metadata.Name) - 1; all == nil && size > 0; size-- { // the longest part of it
+	// Try the longest substring first.
+	for size := len(o.Metadata.Name) - 1; all == nil && size > 0; size-- {
 		for from := 0; from+size <= len(o.Metadata.Name); from++ {
 			all = append(all, r.kustomizeSources.objects[o.Kind+"/"+o.Metadata.Name[from:from+size]]...)
 		}
@@ -116,7 +126,8 @@ func (r *reader) findProvenance(o *object) *provenance {
 	if all == nil {
 		return nil
 	}
-	for _, like := range []func(*document) bool{ // each namespace may have one of the name
+	// Several namespaces may have an object with this name.
+	for _, like := range []func(*document) bool{
 		func(d *document) bool { return d.get("metadata").stringField("namespace") == o.Metadata.Namespace },
 		func(d *document) bool { return sameValue(d.get("spec"), o.Spec) },
 	} {
@@ -129,7 +140,9 @@ func (r *reader) findProvenance(o *object) *provenance {
 	}
 }
 
-// at is the place of a field: in the last file that has it as it was built, else the patch that has most likely made it.
+// placeToEdit returns the location of field in the last layer that has its
+// built value. If no layer has that value, it returns the location of the patch
+// that most likely set it.
 func (w *provenance) placeToEdit(field string) Place {
 	built, by := w.built.valueAt(field), w.layers[0]
 	found := built == nil || !strings.HasPrefix(field, "spec.")
@@ -150,7 +163,8 @@ func (d *document) placeOf(field string) Place {
 	return p
 }
 
-// sameValue compares two values, whatever the order of their members: kustomize sorts them.
+// sameValue reports whether a and b are equal, ignoring the order of object
+// members, which kustomize sorts.
 func sameValue(a, b *node) bool {
 	switch {
 	case a == nil || b == nil || a.kind != b.kind:

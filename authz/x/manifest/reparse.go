@@ -2,17 +2,22 @@ package manifest
 
 import "sync"
 
-// passage is where an object stands in a text.
+// A sourceSpan identifies the source text of an object, so that the object can
+// be parsed again.
 type sourceSpan struct {
 	data       []byte
-	lineOffset int  // lines of the file before data
-	isJSON     bool // data is a stream of JSON values, and not a YAML document
-	valueIndex int  // of the stream
-	itemNumber int  // of a List, from 1; 0: the object is the document
+	lineOffset int  // lines in the file before data
+	isJSON     bool // data is a JSON stream, not YAML
+	valueIndex int  // index in the JSON stream
+	// itemNumber is the object's 1-based position in a List, or 0 if the object
+	// is the document itself.
+	itemNumber int
 }
 
-// again makes nodes of a text once more, for who asks on which line a field stands. To keep them for every policy of a big folder takes more memory than all else.
-// The last document is remembered: the next question is mostly about it.
+// A reparser parses an object's source again when a caller needs the line
+// number of a field. Keeping the nodes of every policy in a large directory
+// would use more memory than everything else combined. The last document is
+// cached because the next lookup is usually in the same document.
 type reparser struct {
 	mu   sync.Mutex
 	last sourceSpan
@@ -23,7 +28,8 @@ func (a *reparser) reparse(p *sourceSpan) *node {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.root == nil || &a.last.data[0] != &p.data[0] || a.last.valueIndex != p.valueIndex {
-		parser := parser{lineOffset: p.lineOffset, onError: func(int, string) {}} // it was read without mistakes
+		// It already parsed without errors.
+		parser := parser{lineOffset: p.lineOffset, onError: func(int, string) {}}
 		a.last, a.root = *p, &node{}
 		if !p.isJSON {
 			a.root = parser.parseYAML(p.data)

@@ -12,35 +12,42 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// Route is a rule of a VirtualService or HTTPRoute that changes the path or the host of requests: the proxy after it decides about what it has made of them.
-// What else routes do has nothing to do with policy, and what is wrong with them is nobody's business here.
+// A Route is a rule of a VirtualService or HTTPRoute that rewrites the path or
+// host of requests. The next proxy evaluates its policies against the rewritten
+// request. Other routing features do not affect authorization, so this package
+// neither reads nor validates them.
 type Route struct {
 	Name string // such as "VirtualService shop/cart"
 	Place
-	// Gateways that it is for, as it names them; empty: it is for what is sent inside of the mesh.
+	// Gateways lists the gateways that the route applies to, as namespace/name.
+	// If it is empty, the route applies to traffic within the mesh.
 	Gateways []string
-	// To are the Services that it leads to.
+	// Destinations lists the Services to which the route sends requests.
 	Destinations []istio.Object
 
 	hosts   []string
-	matches []routeMatch // one has to hold
+	matches []routeMatch // at least one must match
 	rewrite pathRewrite
-	newHost string // "" leaves it as it is
-	// beside are the conditions of all rules among which the proxy chooses, whether they change anything or not.
+	newHost string // "" keeps the original host
+	// competingMatches holds the matches of all rules among which the proxy
+	// chooses, including rules that rewrite nothing.
 	competingMatches *[]routeMatch
 }
 
-// routeMatch is what can be told of a request.
+// A routeMatch holds the conditions of a route match that can be evaluated from
+// a request.
 type routeMatch struct {
 	path, method, host stringMatch
 	headers, params    []namedMatch
-	// open says that it has other conditions, such as the client's labels. It may hold, so it hides no other rule.
+	// hasUnknownConditions is true if the match has further conditions that
+	// cannot be evaluated, such as the client's labels. Such a match may or may
+	// not apply, so it never hides another rule.
 	hasUnknownConditions bool
-	// rank says which of several that hold is taken: the least.
+	// rank orders the matches that apply to a request. The lowest rank wins.
 	rank [6]int
 }
 
-// namedText is a condition on a header, or on a parameter of the query.
+// A namedMatch is a condition on a header or query parameter.
 type namedMatch struct {
 	name string
 	stringMatch
@@ -62,18 +69,18 @@ func (m *routeMatch) matchesRequest(q *query.Query) bool {
 	if len(m.params) == 0 {
 		return true
 	}
-	params, _ := url.ParseQuery(rest) //nolint:errcheck // those that can be read count
+	params, _ := url.ParseQuery(rest) //nolint:errcheck // malformed parameters are ignored
 	return !slices.ContainsFunc(m.params, func(p namedMatch) bool {
 		return !params.Has(p.name) || !p.matches(params.Get(p.name))
 	})
 }
 
-// text is a condition on a string; the zero value holds for any.
+// A stringMatch is a condition on a string. The zero value matches any string.
 type stringMatch struct {
 	exact, prefix string
-	regex         *regexp.Regexp // of the whole text
-	ignoreCase    bool           // letter case does not matter
-	segmentPrefix bool           // a prefix ends where a path element ends
+	regex         *regexp.Regexp // must match the whole string
+	ignoreCase    bool
+	segmentPrefix bool // prefix must end at a path segment
 }
 
 func (t *stringMatch) matches(s string) bool {
@@ -94,15 +101,19 @@ func (t *stringMatch) matches(s string) bool {
 	return true
 }
 
-// pathRewrite is at most one of these.
+// A pathRewrite describes how a route rewrites the path. At most one of prefix,
+// fullPath and pattern is used.
 type pathRewrite struct {
-	prefix, fullPath string // in place of the part that has matched, or of the whole path
+	// prefix replaces the matched part of the path. fullPath replaces the whole
+	// path.
+	prefix, fullPath string
 	pattern          *regexp.Regexp
 	substitution     string
-	segmentPrefix    bool // prefix stands for whole path elements
+	segmentPrefix    bool // prefix replaces whole path segments
 }
 
-// of a path that has matched. The query stays.
+// apply rewrites path, which matched the condition by. The query string is
+// preserved.
 func (p *pathRewrite) apply(path string, by *stringMatch) string {
 	path, params, hasQuery := strings.Cut(path, "?")
 	matched := cmp.Or(by.prefix, "/")
@@ -113,7 +124,9 @@ func (p *pathRewrite) apply(path string, by *stringMatch) string {
 		path = p.prefix
 	case p.prefix != "" && p.segmentPrefix:
 		path = cmp.Or(strings.TrimSuffix(p.prefix, "/")+path[len(strings.TrimSuffix(matched, "/")):], "/")
-	case p.prefix != "": // Envoy's prefix_rewrite, which makes //a of /v1/a where / stands for /v1
+	case p.prefix != "":
+		// As with Envoy's prefix_rewrite, replacing /v1 with / turns /v1/a into
+		// //a.
 		path = p.prefix + path[min(len(matched), len(path)):]
 	case p.pattern != nil:
 		path = p.pattern.ReplaceAllString(path, p.substitution)
@@ -124,8 +137,9 @@ func (p *pathRewrite) apply(path string, by *stringMatch) string {
 	return path
 }
 
-// Rewrite gives the host and the path that a route makes of a request's. It is false for a request that the route is not for, for one that another rule takes
-// first, and for one that it leaves as it is.
+// Rewrite returns the host and path of q after the route is applied. The result
+// changed is false if the route does not match q, if another rule takes
+// precedence, or if the rewrite has no effect.
 func (r *Route) Rewrite(q *query.Query) (host, path string, changed bool) {
 	name, _, _ := strings.Cut(strings.ToLower(q.Host), ":")
 	if len(r.hosts) > 0 && !slices.ContainsFunc(r.hosts, func(h string) bool { return matchesHost(h, name) }) {
@@ -150,7 +164,9 @@ func (m *routeMatch) precedes(other *routeMatch) bool {
 	return slices.Compare(m.rank[:], other.rank[:]) < 0
 }
 
-// Toward are requests of which the route may make one like q: what a client would send to get there. They are guesses, to be tried.
+// InverseRequests returns requests that the route may rewrite to q, that is,
+// requests that a client could send for q to reach the destination. They are
+// guesses, which the caller must verify.
 func (r *Route) InverseRequests(q query.Query) []query.Query {
 	var out []query.Query
 	for i := range r.matches {
@@ -181,7 +197,8 @@ func (r *Route) InverseRequests(q query.Query) []query.Query {
 	return out
 }
 
-// Digest is the same for routes that do the same, wherever they are written.
+// Digest returns a string that is equal for routes with the same behavior,
+// regardless of where they are defined.
 func (r *Route) Digest() string {
 	var b strings.Builder
 	fmt.Fprintln(&b, r.Gateways, r.hosts, r.newHost, r.rewrite.prefix, r.rewrite.fullPath, r.rewrite.pattern,
@@ -197,7 +214,9 @@ func (r *Route) Digest() string {
 	return b.String()
 }
 
-// isHost compares with a host of a route: a name, "*", "*.example.com", or the short name of a Service.
+// matchesHost reports whether name matches pattern, a host of a route. The
+// pattern can be a host name, "*", "*.example.com" or the short name of a
+// Service.
 func matchesHost(pattern, name string) bool {
 	if end, ok := strings.CutPrefix(pattern, "*"); ok {
 		return strings.HasSuffix(name, end)
@@ -207,10 +226,11 @@ func matchesHost(pattern, name string) bool {
 		strings.HasSuffix(pattern, ".cluster.local") && name == short
 }
 
-// Routes are those that lead to a Service, and change what they send there.
+// Routes returns the routes that rewrite requests to the Service to.
 func (s *Set) Routes(to istio.Object) []*Route { return s.mesh.routes[to] }
 
-// HasGatewayRoutes tells whether some route changes requests at a gateway that is no Gateway of the input.
+// HasGatewayRoutes reports whether some route rewrites requests at a gateway
+// that is not a Gateway in the input.
 func (s *Set) HasGatewayRoutes() bool {
 	for _, all := range s.mesh.routes {
 		for _, r := range all {

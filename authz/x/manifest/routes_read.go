@@ -9,14 +9,17 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// around are the kinds that say something about the way to a Service, by their API group. A mistake in them does not matter to policy.
+// routingKindReaders maps the group and kind of each routing resource to the
+// function that reads it. Errors in these resources are ignored because they do
+// not affect policies.
 var routingKindReaders = map[string]func(r *reader, at Place, n *node){
 	"networking.istio.io/VirtualService":  (*reader).readVirtualService,
 	"networking.istio.io/Gateway":         (*reader).readClassicGateway,
 	"gateway.networking.k8s.io/HTTPRoute": (*reader).readHTTPRoute,
 }
 
-// classicGateway is an Istio Gateway object, which selects pods by labels.
+// readClassicGateway reads an Istio Gateway object, which selects gateway pods
+// by label.
 func (r *reader) readClassicGateway(_ Place, n *node) {
 	if selector := stringMap(n.get("spec").get("selector")); len(selector) > 0 {
 		r.set.mesh.classicGatewaySelectors = append(r.set.mesh.classicGatewaySelectors, selector)
@@ -83,7 +86,7 @@ func (r *reader) readVirtualService(at Place, n *node) {
 		route.rewrite.prefix = rewrite.stringField("uri")
 		if regex := rewrite.get("uriRegexRewrite"); regex != nil {
 			route.rewrite.pattern, _ = regexp.Compile(
-				regex.stringField("match")) //nolint:errcheck // one that istiod refuses changes nothing
+				regex.stringField("match")) //nolint:errcheck // an invalid pattern rewrites nothing
 			route.rewrite.substitution = backreferencePattern.ReplaceAllString(regex.stringField("rewrite"), "$${$1}")
 		}
 		for _, to := range one.get("route").elements() {
@@ -94,7 +97,9 @@ func (r *reader) readVirtualService(at Place, n *node) {
 	}
 }
 
-// virtualMatches reads the conditions of a rule of a VirtualService, after so many others: the first that holds is taken.
+// virtualServiceMatches reads the match conditions of a VirtualService rule.
+// The first match that applies wins, so the matches are ranked after the
+// precedingCount matches of earlier rules.
 func virtualServiceMatches(all []*node, precedingCount int) []routeMatch {
 	if len(all) == 0 {
 		all = []*node{{}}
@@ -129,10 +134,12 @@ func virtualServiceMatches(all []*node, precedingCount int) []routeMatch {
 	return out
 }
 
-// backreference is RE2's \1.
+// backreferencePattern matches an RE2 backreference such as \1.
 var backreferencePattern = regexp.MustCompile(`\\(\d)`)
 
-// route keeps one that changes something, for gateways and for the mesh apart.
+// addRoute stores a route under each of its destinations, unless the route
+// rewrites nothing. If mesh is true and the route also has gateways, a separate
+// copy is stored for traffic within the mesh.
 func (r *reader) addRoute(one Route, mesh bool) {
 	if len(one.Destinations) == 0 || one.newHost == "" && one.rewrite == (pathRewrite{}) {
 		return
@@ -156,16 +163,18 @@ func parseStringMatch(n *node) stringMatch {
 	}
 }
 
-// whole is an expression that has to match all of a text, as Envoy's do; nil for none.
+// compileAnchored compiles expression so that it must match a whole string, as
+// in Envoy. It returns nil if expression is empty or invalid.
 func compileAnchored(expression string) *regexp.Regexp {
 	if expression == "" {
 		return nil
 	}
-	out, _ := regexp.Compile("^(?:" + expression + ")$") //nolint:errcheck // one that istiod refuses holds for all here
+	out, _ := regexp.Compile("^(?:" + expression + ")$") //nolint:errcheck // an invalid pattern matches everything
 	return out
 }
 
-// serviceAt finds a Service by a host: cart, cart.shop, or cart.shop.svc.cluster.local.
+// serviceForHost returns the Service that host refers to from namespace. The
+// host can have the form cart, cart.shop or cart.shop.svc.cluster.local.
 func serviceForHost(host, namespace string) istio.Object {
 	parts := strings.Split(host, ".")
 	if len(parts) > 1 {
@@ -184,7 +193,7 @@ func (r *reader) readHTTPRoute(at Place, n *node) {
 		return namespace + "/" + name
 	}
 	var gateways []string
-	var parents []istio.Object // in the mesh
+	var parents []istio.Object // Service parents, for mesh traffic
 	for _, parent := range spec.get("parentRefs").elements() {
 		if kind := parent.stringField("kind"); kind == "" || kind == "Gateway" {
 			gateways = append(gateways, in(parent, parent.stringField("name")))
@@ -193,7 +202,9 @@ func (r *reader) readHTTPRoute(at Place, n *node) {
 			parents = append(parents, istio.Object{Kind: "Service", Namespace: of, Name: service})
 		}
 	}
-	table := fmt.Sprint(gateways, parents, stringList(spec.get("hostnames"))) // the rules of all routes for the same are chosen among
+	// The rules of all routes with the same parents and hostnames compete with
+	// each other.
+	table := fmt.Sprint(gateways, parents, stringList(spec.get("hostnames")))
 	if r.set.mesh.routeTables[table] == nil {
 		r.set.mesh.routeTables[table] = new([]routeMatch)
 	}
@@ -232,8 +243,10 @@ func (r *reader) readHTTPRoute(at Place, n *node) {
 	}
 }
 
-// routeMatches reads the conditions of a rule of an HTTPRoute, after so many others. The Gateway API ranks them: an exact path, the longest prefix, a method, the
-// most headers, the most parameters, the first.
+// httpRouteMatches reads the match conditions of an HTTPRoute rule that follows
+// precedingCount other matches. They are ranked as the Gateway API specifies:
+// by exact path, longest prefix, method, most headers, most query parameters,
+// and finally order.
 func httpRouteMatches(all []*node, precedingCount int) []routeMatch {
 	if len(all) == 0 {
 		all = []*node{{}}
@@ -269,7 +282,8 @@ func httpRouteMatches(all []*node, precedingCount int) []routeMatch {
 	return out
 }
 
-// pathOf reads the condition of an HTTPRoute, whose default is a prefix of whole elements.
+// parsePathMatch reads the path condition of an HTTPRoute. The default type is
+// a prefix of whole path segments.
 func parsePathMatch(n *node) stringMatch {
 	value := n.stringField("value")
 	switch n.stringField("type") {

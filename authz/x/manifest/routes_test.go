@@ -7,7 +7,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// What the proxy behind a route sees is what Envoy makes of the request there.
+// TestRouteRewriteMatchesEnvoy verifies that routes rewrite requests as Envoy
+// does, since the next proxy evaluates the rewritten request.
 func TestRouteRewriteMatchesEnvoy(t *testing.T) {
 	const virtual = "apiVersion: networking.istio.io/v1\nkind: VirtualService\nmetadata: {name: r, namespace: " +
 		"a}\nspec: {gateways: [g], hosts: [api.example.com], http: [{route: [{destination: {host: b}}], "
@@ -45,7 +46,7 @@ func TestRouteRewriteMatchesEnvoy(t *testing.T) {
 				"{replacePrefixMatch: /w}}}]}]}", "/v1/", "/w/",
 		},
 		{virtual + `match: [{uri: {regex: "/a|/ab"}}], rewrite: {uri: /w}}]}`, "/ab", "/w"},
-		// Headers and parameters are conditions, too.
+		// Headers and query parameters are also match conditions.
 		{virtual + "match: [{headers: {x-team: {exact: a}}}], rewrite: {uri: /w/}}]}", "/a", "/w/a"},
 		{virtual + "match: [{headers: {x-team: {exact: b}}}], rewrite: {uri: /w/}}]}", "/a", "/a"},
 		{virtual + "match: [{withoutHeaders: {x-team: {}}}], rewrite: {uri: /w/}}]}", "/a", "/a"},
@@ -54,7 +55,8 @@ func TestRouteRewriteMatchesEnvoy(t *testing.T) {
 			route + "matches: [{headers: [{name: x-team, value: b}]}], filters: [{type: URLRewrite, urlRewrite: " +
 				"{path: {replaceFullPath: /all}}}]}]}", "/a", "/a",
 		},
-		// The first rule of a VirtualService is taken, and the most exact one of an HTTPRoute, also if it changes nothing.
+		// The first matching rule of a VirtualService wins, as does the most
+		// specific rule of an HTTPRoute, even if that rule rewrites nothing.
 		{
 			virtual + "match: [{uri: {prefix: /v1/admin}}]}, {route: [{destination: {host: b}}], rewrite: " +
 				"{uri: /w/}}]}", "/v1/admin", "/v1/admin",

@@ -16,10 +16,11 @@ const (
 	MTLSDisable    = "DISABLE"
 )
 
-// MTLS is a mutual TLS mode together with its origin.
+// MTLS is a mutual TLS mode together with the resource that sets it.
 type MTLS struct {
 	Mode string
-	// From names the PeerAuthentication. It is empty for the mesh's default.
+	// Origin names the PeerAuthentication that sets the mode. It is empty for
+	// the mesh's default.
 	Origin string
 }
 
@@ -58,10 +59,10 @@ func (r *reader) readPeerAuthentication(at Place, n *node) {
 	r.set.peerAuthentications[namespace] = append(r.set.peerAuthentications[namespace], p)
 }
 
-// MTLSModes returns the mutual TLS modes that a port of a workload may have.
-// There are several if the port is 0 (unknown) and ports differ, or if several
-// PeerAuthentications compete; Istio then uses the oldest, which files do not
-// show.
+// MTLSModes returns the mutual TLS modes that a port of the workload w may
+// have. There is more than one if port is 0 (unknown) and the workload's ports
+// have different modes, or if several PeerAuthentications compete. In the
+// latter case Istio uses the oldest, which cannot be determined from files.
 func (s *Set) MTLSModes(w *istio.Workload, port uint16) []MTLS {
 	modes := []MTLS{{Mode: MTLSPermissive}}
 	for _, level := range []struct {
@@ -82,7 +83,8 @@ func (s *Set) MTLSModes(w *istio.Workload, port uint16) []MTLS {
 	return modes
 }
 
-// modes returns the possible modes of a port, given those of the wider scope.
+// possibleModes returns the modes that p allows for port, given the modes
+// inherited from the enclosing scope.
 func (p *peerAuthentication) possibleModes(port uint16, inherited []MTLS) []MTLS {
 	resolve := func(mode string, inherited []MTLS) []MTLS {
 		switch mode {
@@ -112,7 +114,8 @@ const (
 	annotationExcludeOutbound = "traffic.sidecar.istio.io/excludeOutboundPorts"
 )
 
-// keepAnnotations saves the pod annotations before placeMesh drops them.
+// savePodAnnotations saves the pod annotations before resolveMesh discards
+// them.
 func (r *reader) savePodAnnotations() {
 	r.set.podAnnotations = map[istio.Object]labels{}
 	for i := range r.set.mesh.workloads {
@@ -122,12 +125,12 @@ func (r *reader) savePodAnnotations() {
 	}
 }
 
-// BypassesSidecar returns the annotation that makes inbound connections to a
-// port bypass the workload's sidecar, or "" if there is none. For port 0 it
-// returns an annotation that does so for some port.
+// SidecarBypassAnnotation returns the name of the annotation that makes inbound
+// connections to port bypass the sidecar of w, or "" if there is none. If port
+// is 0, it returns an annotation that does so for some port.
 func (s *Set) SidecarBypassAnnotation(w *istio.Workload, port uint16) string {
 	annotations := s.podAnnotations[workloadObject(w.Namespace, w.Name)]
-	// The exclusions count only while all ports are included.
+	// The exclusions apply only if all ports are included.
 	if included, ok := annotations[annotationIncludeInbound]; ok && strings.TrimSpace(included) != "*" {
 		if ListsPort(included, port) {
 			return ""

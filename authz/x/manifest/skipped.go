@@ -12,24 +12,26 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// Content classifies skipped input by how it can change a decision.
+// A SkipImpact classifies skipped input by how it can change a decision.
 type SkipImpact uint8
 
 // The classes of skipped input, from the least to the most significant.
 const (
-	// ContentOther shows no sign of affecting a decision.
+	// ImpactNone means that the input shows no sign of affecting a decision.
 	ImpactNone SkipImpact = iota
-	// ContentTopology can change which proxies enforce which policies.
+	// ImpactTopology means that the input can change which proxies enforce
+	// which policies.
 	ImpactTopology
-	// ContentUnknown is applied with the input but is not available, such as a
-	// remote base. It may contain policies.
+	// ImpactUnknown means that the input is applied but not available, such as
+	// a remote base. It may contain policies.
 	ImpactUnknown
-	// ContentPolicy defines or modifies a policy.
+	// ImpactPolicy means that the input defines or modifies a policy.
 	ImpactPolicy
 )
 
-// Skip describes relevant input that could not be evaluated, such as a policy
-// in a Helm template. A caller that sets [Options.Repository] must report it.
+// A SkippedInput describes relevant input that could not be evaluated, such as
+// a policy in a Helm template. A caller that sets [Options.Repository] must
+// report it.
 type SkippedInput struct {
 	File string `json:"file"`
 	// Line starts at 1. It is 0 if the whole file was skipped.
@@ -41,19 +43,22 @@ type SkippedInput struct {
 	// substituted into it, changes. It does not depend on the file's path.
 	Digest [sha256.Size]byte `json:"-"`
 
-	// scopes has one entry per skipped policy. Without entries, the policies
-	// can apply to anything.
+	// scopes has one entry per skipped policy. If it is empty, the policies can
+	// apply to any target.
 	scopes []skipScope
-	// objects are the Services, Gateways and Namespaces that it may define.
+	// objects lists the Services, Gateways and Namespaces that the skipped
+	// input may define.
 	objects []istio.Object
-	// variables are the names of the ${...} placeholders in the text.
+	// variables lists the names of the ${...} placeholders in the skipped
+	// input.
 	variables []string
-	// overlay is the directory of the kustomization that it belongs to.
+	// overlay is the directory of the kustomization that the skipped input
+	// belongs to.
 	overlay string
 }
 
-// skipScope holds the literal parts of a skipped policy. An empty field is
-// unknown.
+// A skipScope holds the fields of a skipped policy that are literal values and
+// not placeholders. An empty field is unknown.
 type skipScope struct {
 	namespace, action string
 	services          []string
@@ -69,14 +74,15 @@ func (k *SkippedInput) OnlyDenies() bool {
 	})
 }
 
-// OnlyAdds reports whether the skipped input consists of complete policies, as
-// opposed to patches that may modify the policies that were read.
+// OnlyAddsPolicies reports whether the skipped input consists of complete
+// policies, as opposed to patches that may modify the policies that were read.
 func (k *SkippedInput) OnlyAddsPolicies() bool {
 	return len(k.scopes) > 0 && !slices.ContainsFunc(k.scopes, func(s skipScope) bool { return s.action == "" })
 }
 
-// Affects reports whether skipped input can change a decision for the target.
-// The waypoint is optional and overrides the one that the labels select.
+// Affects reports whether the skipped input k can change a decision for target.
+// The optional waypoint is considered in addition to the waypoint that the
+// labels select.
 func (s *Set) Affects(k *SkippedInput, target istio.Object, waypoint ...istio.Object) bool {
 	if k.Impact < ImpactUnknown {
 		return slices.ContainsFunc(k.objects, func(o istio.Object) bool {
@@ -103,7 +109,7 @@ func (s *Set) Affects(k *SkippedInput, target istio.Object, waypoint ...istio.Ob
 	})
 }
 
-// literal returns the text, or "" if it contains a placeholder.
+// literalOrEmpty returns text, or "" if text contains a placeholder.
 func literalOrEmpty(text string) string {
 	if placeholderPattern.MatchString(text) {
 		return ""
@@ -111,14 +117,16 @@ func literalOrEmpty(text string) string {
 	return text
 }
 
-// scopeOf extracts the literal parts of a policy that has placeholders.
+// skipScopeOf extracts the literal namespace, action and target Services from
+// the policy n, which contains placeholders.
 func skipScopeOf(n *node) skipScope {
 	scope := skipScope{namespace: literalOrEmpty(n.get("metadata").stringField("namespace")), action: "ALLOW"}
 	spec := n.get("spec")
 	if action := literalOrEmpty(spec.stringField("action")); action != "" {
 		scope.action = action
 	}
-	if n.stringField("kind") == "PeerAuthentication" { // It can remove the identity that a DENY matches.
+	// It can remove the identity that a DENY matches.
+	if n.stringField("kind") == "PeerAuthentication" {
 		scope.action = ""
 	}
 	refs := spec.get("targetRefs").elements()
@@ -138,23 +146,26 @@ func skipScopeOf(n *node) skipScope {
 
 var (
 	variableNamePattern = regexp.MustCompile(`\$\{(\w+)`)
-	// concernsSecurity matches the kinds of security.istio.io in unparsed text.
+	// securityKindPattern matches the kinds of security.istio.io in unparsed
+	// text.
 	securityKindPattern = regexp.MustCompile(`\bkind\W{1,5}(AuthorizationPolicy|(Request|Peer)Authentication)\b`)
-	// concernsTopology matches settings that select the enforcing proxies.
+	// topologyPattern matches the settings that select which proxies enforce
+	// policies.
 	topologyPattern = regexp.MustCompile(
 		`istio\.io/(use-waypoint|dataplane-mode|ingress-use-waypoint|waypoint-for)|istio-waypoint|istio-injection`)
 	nameFieldPattern = regexp.MustCompile(`\bname"?: *["']?([\w.-]+)`)
 )
 
-// hasPolicies reports whether unparsed text defines Istio policies. Linkerd has
-// a kind of the same name, and Istio's CRDs mention the kinds too.
+// hasPolicies reports whether unparsed text defines Istio policies. It excludes
+// Linkerd's kind of the same name, and Istio's CRDs, which also mention the
+// kinds.
 func hasPolicies(text []byte) bool {
 	contains := func(s string) bool { return bytes.Contains(text, []byte(s)) }
 	return securityKindPattern.Match(text) && !contains("kind: CustomResourceDefinition") &&
 		(contains("security.istio.io") || !contains("linkerd.io"))
 }
 
-// skip records skipped input. The text is what its digest is computed from.
+// recordSkipped adds k to the skipped input, with a digest computed from text.
 func (r *reader) recordSkipped(k SkippedInput, text []byte) {
 	k.Digest = sha256.Sum256(append([]byte(r.namespaceOverride+"\n"), text...))
 	for _, m := range variableNamePattern.FindAllSubmatch(text, -1) {
@@ -163,7 +174,8 @@ func (r *reader) recordSkipped(k SkippedInput, text []byte) {
 	r.set.Skipped = append(r.set.Skipped, k)
 }
 
-// skipFile records a file that cannot be parsed, if it looks relevant.
+// skipFile omits a file that cannot be parsed, and records it as skipped input
+// if it looks relevant.
 func (r *reader) skipFile(file string, text []byte, reason string) {
 	r.omit(Place{File: file}, "file", reason)
 	k := SkippedInput{File: file, Reason: reason}
@@ -219,9 +231,9 @@ func (r *reader) recordVariables(values *node) {
 	}
 }
 
-// finishSkipped adds the values of variables to the digests, so that a changed
-// value counts as a change of the policies that use it.
-// It also puts the most significant input first.
+// finishSkipped sorts the skipped input so that the most significant is first.
+// It also adds the values of variables to the digests, so that a changed value
+// counts as a change to the policies that use it.
 func (r *reader) finishSkipped() {
 	slices.SortStableFunc(r.set.Skipped, func(a, b SkippedInput) int { return cmp.Compare(b.Impact, a.Impact) })
 	for i := range r.set.Skipped {

@@ -14,37 +14,47 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// Choice is which chain of which waypoint to decide for.
+// TargetOptions selects the waypoint and the filter chain for which requests
+// are evaluated.
 type TargetOptions struct {
-	// For is Service/<namespace>/<name>, or ServiceEntry or Gateway. "" takes the only one there is.
+	// For names the target as Service/<namespace>/<name>. The kind can also be
+	// ServiceEntry or Gateway. If For is empty, the input must have only one
+	// possible target.
 	For string
-	// Namespace of what For names without one; default "default".
+	// Namespace is used if For does not include a namespace. The default is
+	// "default".
 	Namespace string
-	// Waypoint is <namespace>/<name> of the Gateway that serves For; "" finds it out.
+	// Waypoint is the <namespace>/<name> of the Gateway that serves the target.
+	// If it is empty, the waypoint is derived from the input.
 	Waypoint string
-	// TCP is for ports that are not HTTP.
+	// TCP selects the filter chain for non-HTTP ports.
 	TCP bool
-	// TrustDomains in place of MeshConfig's: the mesh's own, and its aliases.
+	// TrustDomains, if not empty, overrides the trust domains from MeshConfig.
+	// It lists the mesh's own domain followed by its aliases.
 	TrustDomains []string
-	// Version of istiod; default the newest.
+	// Version is the istiod version to model. The default is the newest.
 	Version istio.Version
 }
 
-// Target is what was chosen.
+// A Target is the destination for which requests are evaluated, as selected by
+// [TargetOptions].
 type Target struct {
 	istio.Target
 	// Object is the Service, ServiceEntry or Gateway.
 	Object istio.Object
-	// Notes say what was assumed.
+	// Notes describes the assumptions that were made to resolve the target.
 	Notes []string
 }
 
 const gatewayGroup = "gateway.networking.k8s.io"
 
-// ObjectName is the form that Choice.For has.
+// ObjectName formats o as <kind>/<namespace>/<name>, the form used in
+// TargetOptions.For.
 func ObjectName(o istio.Object) string { return o.Kind + "/" + o.Namespace + "/" + o.Name }
 
-// Target finds what to decide for. The error says which choices there are.
+// Target resolves the target that c selects, including its waypoint and
+// extension providers. If the selection is ambiguous, the error lists the
+// options.
 func (s *Set) Target(c TargetOptions) (Target, error) {
 	t := Target{
 		Target: istio.Target{
@@ -70,7 +80,9 @@ func (s *Set) Target(c TargetOptions) (Target, error) {
 	return t, nil
 }
 
-// Choose finds what is asked for, or the only object that there is. The error says which choices there are.
+// ChooseTarget returns the object that c.For names or, if c.For is empty, the
+// only possible target in the input. If the selection is ambiguous, the error
+// lists the options.
 func (s *Set) ChooseTarget(c TargetOptions) (istio.Object, error) {
 	if name := c.For; name != "" {
 		o, err := ParseObjectIn(name, c.Namespace)
@@ -92,9 +104,10 @@ func (s *Set) ChooseTarget(c TargetOptions) (istio.Object, error) {
 	return all[0], s.conflictError(all[0])
 }
 
-// SeveralTargets is the error where one has to be chosen.
+// AmbiguousTargetError returns an error that prompts the user to choose one of
+// the targets in all.
 func AmbiguousTargetError(all []istio.Object) error {
-	const listed = 30 // a screen
+	const listed = 30 // about one screen
 	var names []string
 	for _, o := range all[:min(len(all), listed)] {
 		names = append(names, ObjectName(o))
@@ -106,8 +119,10 @@ func AmbiguousTargetError(all []istio.Object) error {
 		strings.Join(names, "\n  "))
 }
 
-// missing returns an error for a Service that the input would have if there were one: it has others of the namespace, and no policy names it. What
-// is decided for a misspelt name is an answer to another question.
+// checkServiceExists returns an error if the Service o is not in the input, no
+// policy refers to it, and the input has other Services in its namespace. The
+// name is then probably misspelled, and evaluating it would give a misleading
+// result.
 func (s *Set) checkServiceExists(o istio.Object) error {
 	if o.Kind != "Service" || s.findService(o) != nil || s.IsReferenced(o) {
 		return nil
@@ -136,7 +151,7 @@ func (s *Set) checkServiceExists(o istio.Object) error {
 		ObjectName(o), ObjectName(nearest))
 }
 
-// noTarget says why there is nothing to decide for.
+// noTargetError returns an error that explains why the input has no target.
 func (s *Set) noTargetError() error {
 	if len(s.Policies) == 0 {
 		return errors.New("no AuthorizationPolicy found in the input; to evaluate the request anyway, specify a " +
@@ -158,7 +173,8 @@ func (s *Set) noTargetError() error {
 		"are, use --for Service/<namespace>/<name>")
 }
 
-// misspelt finds a targetRef whose kind is none that a proxy looks for.
+// checkTargetKinds returns an error for the first targetRef whose kind no proxy
+// supports.
 func (s *Set) checkTargetKinds() error {
 	for i := range s.Policies {
 		p := &s.Policies[i]
@@ -185,10 +201,12 @@ func (s *Set) checkTargetKinds() error {
 	return nil
 }
 
-// ParseObject reads <kind>/<namespace>/<name>, or kubectl's form <kind>/<name> for one in namespace default.
+// ParseObject parses <kind>/<namespace>/<name>, or kubectl's form <kind>/<name>
+// for an object in the namespace "default".
 func ParseObject(name string) (istio.Object, error) { return ParseObjectIn(name, "") }
 
-// ParseObjectIn is ParseObject with another default namespace.
+// ParseObjectIn is like [ParseObject] but uses namespace as the default
+// namespace.
 func ParseObjectIn(name, namespace string) (istio.Object, error) {
 	parts := strings.Split(name, "/")
 	if len(parts) == 2 {
@@ -213,7 +231,9 @@ func ParseObjectIn(name, namespace string) (istio.Object, error) {
 	return o, nil
 }
 
-// suggestion guesses what was meant: a Service by namespace and name, by its host, or by its name.
+// targetSuggestion returns a message suffix that suggests a valid target for
+// the invalid name. It interprets name as a Service's namespace and name, its
+// host name, or only its name.
 func targetSuggestion(name string) string {
 	namespace, service := "default", "helloworld"
 	switch parts := strings.Split(name, "/"); {
@@ -231,8 +251,9 @@ func targetSuggestion(name string) string {
 	return fmt.Sprintf(", such as Service/%s/%s", namespace, service)
 }
 
-// Candidates are what can be decided for: the Services and ServiceEntries that policies name or that use a waypoint, and the
-// Gateways that policies name of which no such Service is known. Sorted by name.
+// CandidateTargets returns the possible targets, sorted by name. These are the
+// Services and ServiceEntries that policies refer to or that use a waypoint,
+// and the Gateways that policies refer to and that no known Service uses.
 func (s *Set) CandidateTargets() []istio.Object {
 	var out []istio.Object
 	served, known := map[istio.Object]bool{}, map[istio.Object]bool{}
@@ -265,22 +286,24 @@ func (s *Set) CandidateTargets() []istio.Object {
 	return out
 }
 
-// named lists what policies name in targetRefs.
+// referencedTargets returns the objects that policies list in targetRefs.
 func (s *Set) referencedTargets() []istio.Object { return s.index().referencedTargets }
 
-// Named tells whether a policy names an object in targetRefs.
+// IsReferenced reports whether any policy lists o in its targetRefs.
 func (s *Set) IsReferenced(o istio.Object) bool {
 	return s.index().policiesByScope[Scope{Object: o}] != nil
 }
 
-// Attached is the spec of a policy or of a RequestAuthentication.
+// An AttachmentSpec is the spec of an AuthorizationPolicy or
+// RequestAuthentication, reduced to the fields that select its targets.
 type AttachmentSpec interface {
 	GetSelector() *typev1beta1.WorkloadSelector
 	GetTargetRef() *typev1beta1.PolicyTargetReference
 	GetTargetRefs() []*typev1beta1.PolicyTargetReference
 }
 
-// Names tells whether a policy, or a RequestAuthentication, of the namespace names the target, or selects its workload.
+// IsTargetedBy reports whether a policy or RequestAuthentication with the given
+// namespace and spec refers to t or selects t's workload.
 func (t *Target) IsTargetedBy(namespace string, spec AttachmentSpec) bool {
 	all := TargetRefsIn(namespace, spec)
 	if w := t.Workload; w != nil && (len(all) == 0 || t.Gateway.Name == "") {
@@ -295,10 +318,11 @@ func (t *Target) IsTargetedBy(namespace string, spec AttachmentSpec) bool {
 	})
 }
 
-// Refs are the objects that a policy's targetRefs name.
+// TargetRefs returns the objects that p's targetRefs refer to.
 func TargetRefs(p *istio.Policy) []istio.Object { return TargetRefsIn(p.Namespace, p.Spec) }
 
-// RefsIn are the objects that targetRefs name in a namespace. The older targetRef counts only where there are none.
+// TargetRefsIn returns the objects that the targetRefs of spec refer to in
+// namespace. The older targetRef field is used only if targetRefs is empty.
 func TargetRefsIn(namespace string, spec AttachmentSpec) []istio.Object {
 	all := spec.GetTargetRefs()
 	if ref := spec.GetTargetRef(); ref != nil && len(all) == 0 {
@@ -315,7 +339,8 @@ func TargetRefsIn(namespace string, spec AttachmentSpec) []istio.Object {
 	return out
 }
 
-// sameForAll tells whether the same policies apply to all, so that it does not matter which is taken.
+// haveSamePolicies reports whether the same policies apply to every object in
+// all, so that any of them can be chosen as the target.
 func (s *Set) haveSamePolicies(all []istio.Object) bool {
 	first := s.applicablePolicyIndexes(all[0])
 	return !slices.ContainsFunc(all, func(o istio.Object) bool {
@@ -323,7 +348,8 @@ func (s *Set) haveSamePolicies(all []istio.Object) bool {
 	})
 }
 
-// applying lists the policies that name the object or its waypoint, by their places.
+// applicablePolicyIndexes returns the indexes of the policies that target o or
+// its waypoint.
 func (s *Set) applicablePolicyIndexes(o istio.Object) []int {
 	indexes := s.index().policiesByScope[Scope{Object: o}]
 	waypoint := s.knownWaypoint(o)
@@ -335,7 +361,8 @@ func (s *Set) applicablePolicyIndexes(o istio.Object) []int {
 	return slices.Compact(indexes)
 }
 
-// Port finds a port of a Service of the input.
+// Port returns the port of the Service o with the given number. It returns
+// false if the input has no such port.
 func (s *Set) Port(o istio.Object, number uint16) (istio.Port, bool) {
 	if svc := s.findService(o); svc != nil {
 		for _, p := range svc.Ports {
@@ -347,7 +374,7 @@ func (s *Set) Port(o istio.Object, number uint16) (istio.Port, bool) {
 	return istio.Port{}, false
 }
 
-// Ports are those of a Service of the input.
+// Ports returns the ports of the Service o, or nil if o is not in the input.
 func (s *Set) Ports(o istio.Object) []istio.Port {
 	if svc := s.findService(o); svc != nil {
 		return svc.Ports
@@ -355,10 +382,13 @@ func (s *Set) Ports(o istio.Object) []istio.Port {
 	return nil
 }
 
-// Address is what clients of a Service dial: its clusterIP, or the first of a ServiceEntry. It is not valid where the input has none.
+// Address returns the address that clients of o dial: the clusterIP of a
+// Service or the first address of a ServiceEntry. The result is invalid if the
+// input has no address.
 func (s *Set) Address(o istio.Object) netip.Addr { return s.mesh.addresses[o] }
 
-// OnlyPort is the port of a Service that has one, else 0.
+// OnlyPort returns the port number of the Service o if it has exactly one port,
+// and 0 otherwise.
 func (s *Set) OnlyPort(o istio.Object) uint16 {
 	if svc := s.findService(o); svc != nil && len(svc.Ports) == 1 {
 		return svc.Ports[0].Number
@@ -373,7 +403,9 @@ func (s *Set) knownWaypoint(o istio.Object) *istio.Object {
 	return nil
 }
 
-// waypointOf finds the waypoint that serves the target, or takes the only one that it can be.
+// waypointOf returns the waypoint that serves t, unless chosen overrides it. If
+// the input does not show the waypoint but has only one candidate, it returns
+// that candidate and adds a note to t.
 func (s *Set) waypointOf(t *Target, chosen string) (istio.Object, error) {
 	if chosen != "" {
 		namespace, name, ok := strings.Cut(chosen, "/")
@@ -403,14 +435,14 @@ func (s *Set) waypointOf(t *Target, chosen string) (istio.Object, error) {
 	all := s.index().waypoints()
 	switch len(all) {
 	case 0:
-		return istio.Object{}, nil // no policy can apply by it
+		return istio.Object{}, nil // no policy can apply through a waypoint
 	case 1:
 		t.Notes = append(t.Notes, fmt.Sprintf("assuming that %s uses waypoint %s/%s, because %s is not in the input; "+
 			"override with --waypoint",
 			ObjectName(t.Object), all[0].Namespace, all[0].Name, missing))
 		return all[0], nil
 	}
-	const listed = 30 // a screen
+	const listed = 30 // about one screen
 	var names []string
 	for _, o := range all[:min(len(all), listed)] {
 		names = append(names, o.Namespace+"/"+o.Name)
@@ -423,7 +455,8 @@ func (s *Set) waypointOf(t *Target, chosen string) (istio.Object, error) {
 		ObjectName(t.Object), strings.Join(names, "\n  "))
 }
 
-// waypoints are those of the input, and the Gateways that policies and RequestAuthentications name and of which no class is known.
+// findWaypoints returns the waypoints in the input, and the Gateways of unknown
+// class that policies and RequestAuthentications refer to.
 func (s *Set) findWaypoints() []istio.Object {
 	var all []istio.Object
 	for i := range s.Mesh.Gateways {
@@ -444,7 +477,9 @@ func (s *Set) findWaypoints() []istio.Object {
 	return all
 }
 
-// Providers fills in the extension providers. Without a MeshConfig those that policies name are taken to be there, and a note says so.
+// SetProviders sets the extension providers of t from MeshConfig. If the input
+// has no MeshConfig, it assumes that the providers used by t's policies exist
+// and returns a note about that assumption.
 func (s *Set) SetProviders(t *Target) (notes []string) {
 	if s.MeshConfig != nil {
 		t.Target.Providers = s.MeshConfig.GetExtensionProviders()

@@ -8,23 +8,32 @@ import (
 	"strings"
 )
 
-// Repositories have one object in several versions: in overlays, in examples, in exercises. Only one of them is applied, so that each is a set of its own,
-// with all that lies beside and has one version.
+// A repository can define one object differently in several overlays, examples
+// or exercises. Only one of these definitions is applied at a time, so each is
+// loaded into a separate Set, together with all objects that do not conflict
+// with it.
 
-// Version is the input with one version of each object.
+// A Variant is a subset of the input that has only one definition of each
+// object.
 type Variant struct {
-	// Folder, or file, that this version is named by; "" if the input has no object in several versions.
+	// Dir is the directory or file that identifies the variant. It is empty if
+	// the input has no conflicting definitions.
 	Dir string
-	// Built says that it is what the kustomization of Folder makes.
+	// IsBuiltOverlay is true if the variant is the output of the kustomization
+	// in Dir.
 	IsBuiltOverlay bool
 	*Set
 }
 
-// mostVersions bounds how often the input is read.
+// maxVariants limits the number of variants, each of which requires reading the
+// input again.
 const maxVariants = 30
 
-// LoadVersions is Load for an input that may have policies, Gateways or MeshConfigs in several versions: one set for each, of which every version is in
-// one at least. With a folder, only the version of it. More than 30 versions are an error, and so are two in one file.
+// LoadVariants is like [Load] but accepts an input with conflicting definitions
+// of policies, Gateways or MeshConfigs. It returns one Set per variant, such
+// that every definition is in at least one of them. If dir is not empty, it
+// returns only the variant in that directory. It is an error if there are more
+// than 30 variants or if one file has conflicting definitions.
 func LoadVariants(paths []string, o Options, dir string) ([]Variant, error) {
 	if overlay := findOverlay(paths, dir); overlay != "" && o.Kustomize != nil {
 		set, err := loadOverlay(paths, o, overlay)
@@ -37,11 +46,15 @@ func LoadVariants(paths []string, o Options, dir string) ([]Variant, error) {
 	done := map[string]bool{}
 	for _, v := range all {
 		for _, overlay := range v.policyOverlays {
-			if done[overlay] || slices.Contains(paths, overlay) { // one that is named is built if it can be
+			// Load already builds a directory that was named explicitly, if it
+			// can.
+			if done[overlay] || slices.Contains(paths, overlay) {
 				continue
 			}
 			done[overlay] = true
-			if set, err := loadOverlay(paths, o, overlay); err == nil && len(set.policyOverlays) == 0 { // else it stays one of Kustomized, of which users are warned
+			// Otherwise the overlay stays in UnbuiltKustomizations, about which
+			// users are warned.
+			if set, err := loadOverlay(paths, o, overlay); err == nil && len(set.policyOverlays) == 0 {
 				all = append(all, Variant{overlay, true, set})
 			}
 		}
@@ -62,7 +75,9 @@ func LoadVariants(paths []string, o Options, dir string) ([]Variant, error) {
 	return all, nil
 }
 
-// overlayIn finds a folder of the input whose kustomization patches policies, by its path or by the rest of that; "" if it is none.
+// findOverlay returns the directory within paths that dir identifies, either by
+// its full path or relative to one of paths. It returns "" unless that
+// directory has a kustomization that patches policies.
 func findOverlay(paths []string, dir string) string {
 	for _, path := range paths {
 		for _, overlay := range []string{filepath.Join(path, dir), dir} {
@@ -78,11 +93,13 @@ func findOverlay(paths []string, dir string) string {
 	return ""
 }
 
-// loadOverlay reads what a kustomization builds in place of the folder that it lies in, and all other input as it is.
+// loadOverlay loads the output of the kustomization in overlay instead of the
+// input path that contains it. All other input paths are loaded unchanged.
 func loadOverlay(paths []string, o Options, overlay string) (*Set, error) {
 	others := slices.DeleteFunc(slices.Clone(paths), func(path string) bool {
 		within, err := filepath.Rel(path, overlay)
-		return path == "-" && o.BuildOverlays || err == nil && filepath.IsLocal(within) // standard input is read once
+		// Standard input can be read only once.
+		return path == "-" && o.BuildOverlays || err == nil && filepath.IsLocal(within)
 	})
 	return Load(append(others, overlay), o)
 }
@@ -90,7 +107,7 @@ func loadOverlay(paths []string, o Options, overlay string) (*Set, error) {
 func loadConflictingVariants(paths []string, o Options, dir string) ([]Variant, error) {
 	set, err := Load(paths, o)
 	v := variantLoader{conflicts: map[[2]string]bool{}}
-	if err == nil { // there is nothing to choose
+	if err == nil { // no conflicts, so there is one variant
 		return []Variant{{Set: set}}, nil
 	}
 	if !v.recordConflicts(err) {
@@ -102,7 +119,7 @@ func loadConflictingVariants(paths []string, o Options, dir string) ([]Variant, 
 	var out []Variant
 	done := map[string]bool{}
 	for {
-		first := dir // with one there is one round
+		first := dir // if dir is set, the loop runs once
 		for _, f := range v.dirs {
 			if dir == "" && !done[f] {
 				first = f
@@ -112,7 +129,9 @@ func loadConflictingVariants(paths []string, o Options, dir string) ([]Variant, 
 		if first == "" || dir != "" && len(out) > 0 {
 			return out, nil
 		}
-		if first = filepath.Clean(first); dir != "" { // also by the end of its path, as in two states of a repository
+		// Also match by path suffix, so that one name works for two checkouts
+		// of a repository.
+		if first = filepath.Clean(first); dir != "" {
 			if i := slices.IndexFunc(v.dirs, func(f string) bool {
 				return strings.HasSuffix(f, string(filepath.Separator)+first)
 			}); i >= 0 {
@@ -136,10 +155,11 @@ func loadConflictingVariants(paths []string, o Options, dir string) ([]Variant, 
 	}
 }
 
-// UnknownVersion says that there is no version in the folder that was chosen.
+// An UnknownVariantError reports that the chosen directory does not contain a
+// variant.
 type UnknownVariantError struct {
 	Dir string
-	// Known are the folders to choose from.
+	// KnownDirs lists the directories that can be chosen.
 	KnownDirs []string
 }
 
@@ -148,13 +168,16 @@ func (e *UnknownVariantError) Error() string {
 		"choose one of these with --variant:\n  " + strings.Join(e.KnownDirs, "\n  ")
 }
 
-// versions is what is known of folders with different versions.
+// A variantLoader tracks which directories have conflicting definitions and
+// loads compatible combinations of them.
 type variantLoader struct {
-	dirs      []string // in the order of the input
+	dirs      []string // in input order
 	conflicts map[[2]string]bool
 }
 
-// learn takes from an error which folders have versions that differ. False: something else is wrong, or both versions are in one file.
+// recordConflicts records the pairs of conflicting directories that err
+// reports. It returns false if err includes any other problem, or a conflict
+// within a single file.
 func (v *variantLoader) recordConflicts(err error) bool {
 	var all Errors
 	if !errors.As(err, &all) {
@@ -175,7 +198,8 @@ func (v *variantLoader) recordConflicts(err error) bool {
 	return true
 }
 
-// part gives the first folders, or the files, in which two paths differ.
+// divergingPrefixes returns the paths a and b up to and including the first
+// element in which they differ.
 func divergingPrefixes(a, b string) (string, string) {
 	x, y := strings.Split(filepath.Clean(a), string(filepath.Separator)),
 		strings.Split(filepath.Clean(b), string(filepath.Separator))
@@ -187,7 +211,9 @@ func divergingPrefixes(a, b string) (string, string) {
 	return join(x), join(y)
 }
 
-// load reads one version, and with it all folders that it goes together with.
+// load loads the variant identified by first, together with every directory
+// that is compatible with it. It also returns the list of directories that it
+// included.
 func (v *variantLoader) load(paths []string, o Options, first string) (*Set, []string, error) {
 	for {
 		taken, left := []string{first}, map[string]bool{}
@@ -208,7 +234,8 @@ func (v *variantLoader) load(paths []string, o Options, first string) (*Set, []s
 			set.MatchedExcludes = slices.DeleteFunc(set.MatchedExcludes, func(f string) bool { return left[f] })
 			return set, taken, nil
 		}
-		if !v.recordConflicts(err) || len(v.conflicts) == known { // nothing new: the versions cannot be told apart
+		// Without a new conflict, the variants cannot be separated.
+		if !v.recordConflicts(err) || len(v.conflicts) == known {
 			return nil, nil, err
 		}
 	}

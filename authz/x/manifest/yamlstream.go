@@ -8,7 +8,9 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// oneByOne reads each document of a YAML stream by itself, as kubectl does. A mistake in one does not hide those in the next.
+// parseEachDocument parses each document of a YAML stream separately, as
+// kubectl does. An error in one document does not hide the errors in the
+// following ones.
 func parseEachDocument(name string, data []byte) (documents []document, errs Errors) {
 	texts, before := SplitDocuments(data)
 	for i, text := range texts {
@@ -24,8 +26,9 @@ func parseEachDocument(name string, data []byte) (documents []document, errs Err
 	return documents, errs
 }
 
-// together is [oneByOne] with one decoder for all documents: that saves a third of the garbage and a seventh of the time. It returns nil for a stream that has a mistake, or
-// that might come out otherwise.
+// parseStreamFast is like [parseEachDocument] but uses one decoder for all
+// documents, which saves a third of the garbage and a seventh of the time. It
+// returns nil if the stream has an error or if the result might differ.
 func parseStreamFast(name string, data []byte) (documents []document) {
 	if !isSimpleStream(data) {
 		return nil
@@ -37,7 +40,8 @@ func parseStreamFast(name string, data []byte) (documents []document) {
 	for i, text := range texts {
 		empty := isEmptyDocument(text)
 		if empty && !hasDocumentMarker(data) && i == 0 {
-			continue // what stands before the first marker is no document then
+			// Comments before the first marker do not form a document.
+			continue
 		}
 		var doc yaml.Node
 		if d.Decode(&doc) != nil {
@@ -47,7 +51,8 @@ func parseStreamFast(name string, data []byte) (documents []document) {
 			continue
 		}
 		n := p.convert(doc.Content[0])
-		if !good || p.expandedCount > 0 || n.kind != kindObject { // an alias could be of another document
+		// An alias could refer to another document.
+		if !good || p.expandedCount > 0 || n.kind != kindObject {
 			return nil
 		}
 		documents = append(documents, document{
@@ -60,7 +65,7 @@ func parseStreamFast(name string, data []byte) (documents []document) {
 	return documents
 }
 
-// isEmpty tells whether a document has nothing but comments.
+// isEmptyDocument reports whether text contains only comments and blank lines.
 func isEmptyDocument(text []byte) bool {
 	for line := range bytes.Lines(text) {
 		if line = bytes.Trim(line, " \r\n"); len(line) > 0 && line[0] != '#' {
@@ -70,7 +75,8 @@ func isEmptyDocument(text []byte) bool {
 	return true
 }
 
-// isOrdinary tells whether only a line "---" ends a document of the stream, and only a line feed ends a line.
+// isSimpleStream reports whether documents in data are separated only by a
+// "---" line, and all lines end in a line feed.
 func isSimpleStream(data []byte) bool {
 	has := func(s string) bool { return bytes.Contains(data, []byte(s)) }
 	return bytes.Count(data, []byte("\r")) == bytes.Count(data, []byte("\r\n")) &&

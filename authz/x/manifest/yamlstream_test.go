@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// What the quick way takes, it reads as the careful one does.
+// fastPathCases maps YAML streams to whether parseStreamFast accepts them. For
+// an accepted stream, its result must equal that of parseEachDocument.
 var fastPathCases = map[string]bool{
 	"a: 1\n---\nb: [x, y]\n":                        true,
 	"# first\n---\n---\n\n# none\n---\na: 1\n---\n": true,

@@ -11,16 +11,16 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 )
 
-// A state is a point in the migration.
+// A migrationState describes how far the migration has progressed.
 type migrationState struct {
-	filesApplied    int  // how many files have been applied
+	filesApplied    int  // number of Plan.Files applied
 	servicesBound   bool // the Services use the waypoint
-	podsRestarted   bool // the pods have lost their sidecars
-	replacedDeleted bool // the replaced resources are gone
+	podsRestarted   bool // the pods no longer have sidecars
+	replacedDeleted bool // Plan.Replaced has been deleted
 }
 
-// at returns the mesh in the given state. It reads the generated files, so the
-// comparison covers exactly what the user applies.
+// meshAt returns the mesh as it is in state s. It parses the generated files,
+// so the comparison covers exactly the manifests that the user applies.
 func (p *Plan) meshAt(s migrationState) (*manifest.Set, error) {
 	var sources []manifest.Source
 	for _, f := range p.Files[:s.filesApplied] {
@@ -48,8 +48,9 @@ func (p *Plan) meshAt(s migrationState) (*manifest.Set, error) {
 	set.Policies = append(set.Policies, added.Policies...)
 	set.Authentications = append(set.Authentications, added.Authentications...)
 	if len(set.Authentications) == 0 {
-		// Without any RequestAuthentication, the evaluator would assume that every JWT
-		// is verified. The old ones prevent that, and ztunnel ignores them.
+		// Without any RequestAuthentication, the evaluator would assume that
+		// every JWT is verified. Keeping the old ones prevents that, and
+		// ztunnel ignores them.
 		set.Authentications = p.originalMesh.Authentications
 	}
 	set.Mesh.Gateways = append(set.Mesh.Gateways, added.Mesh.Gateways...)
@@ -71,9 +72,11 @@ func (p *Plan) meshAt(s migrationState) (*manifest.Set, error) {
 	return set, nil
 }
 
-// A Difference lists the decisions that the migration changes for one destination.
+// A Difference lists the decisions that the migration changes for one
+// destination.
 type Difference struct {
-	// Target is a Service, a Gateway, or a workload whose pods are called directly.
+	// Target is a Service, a Gateway, or a workload whose pods are called
+	// directly.
 	Target  string              `json:"target"`
 	TCP     bool                `json:"tcp"`
 	Changes []policydiff.Change `json:"changes"`
@@ -81,8 +84,9 @@ type Difference struct {
 	Truncated bool `json:"truncated,omitempty"`
 }
 
-// Compare returns the decisions that differ between the sidecars and the completed
-// migration, other than the waypoint's own access to the pods.
+// Compare returns the decisions that differ between the mesh with sidecars and
+// the fully migrated mesh. It omits the waypoint's own newly allowed access to
+// the pods.
 func (p *Plan) Compare() ([]Difference, error) {
 	after, err := p.meshAt(migrationState{
 		filesApplied: len(p.Files), servicesBound: true, podsRestarted: true, replacedDeleted: true,
@@ -94,7 +98,7 @@ func (p *Plan) Compare() ([]Difference, error) {
 	if err != nil {
 		return nil, err
 	}
-	clients := proxypath.ClientsWithOtherPaths(after) // They bypass the waypoint.
+	clients := proxypath.ClientsWithOtherPaths(after) // These clients bypass the waypoint.
 	var differences []Difference
 	for _, target := range p.targets() {
 		for _, tcp := range []bool{false, true} {
@@ -133,7 +137,8 @@ func (p *Plan) Compare() ([]Difference, error) {
 	return differences, nil
 }
 
-// targets returns everything in the namespace that a client can call.
+// targets returns the Services, workloads and Gateways in the namespace that a
+// client can call.
 func (p *Plan) targets() (targets []istio.Object) {
 	add := func(o istio.Object) {
 		if o.Namespace == p.Namespace && !slices.Contains(targets, o) {

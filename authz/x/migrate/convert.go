@@ -15,7 +15,7 @@ import (
 // maxTargetRefs is the limit that Istio's CRDs put on targetRefs.
 const maxTargetRefs = 16
 
-// convert adds the resources that replace s.
+// convert adds to the plan the resources that replace s.
 func (p *planner) convert(s sourceResource) {
 	var covered []*service
 	for _, svc := range p.services {
@@ -36,7 +36,9 @@ func (p *planner) convert(s sourceResource) {
 	}
 }
 
-// noteUnenforced records the workloads for which s loses its meaning.
+// recordUnenforced records a limitation for each case in which s is not
+// enforced in the same way after the migration. The parameter covered lists the
+// Services whose waypoint will enforce s.
 func (p *planner) recordUnenforced(s sourceResource, covered []*service) {
 	selectsAny := slices.ContainsFunc(p.services, func(svc *service) bool { return svc.coverage(s.selector) != noPods })
 	for _, w := range p.originalMesh.Workloads(p.Namespace) {
@@ -105,8 +107,8 @@ func (p *planner) addWaypointAuthentications(s sourceResource, covered []*servic
 	}
 }
 
-// addWaypointPolicies adds one policy for each group of Services whose ports
-// translate alike.
+// addWaypointPolicies adds the waypoint policies that replace s. Services whose
+// port mappings yield the same rules share one policy.
 func (p *planner) addWaypointPolicies(s sourceResource, covered []*service) {
 	type group struct {
 		spec     *securityv1beta1.AuthorizationPolicy
@@ -125,7 +127,8 @@ func (p *planner) addWaypointPolicies(s sourceResource, covered []*service) {
 		if len(spec.Rules) == 0 && spec.GetAction() != securityv1beta1.AuthorizationPolicy_ALLOW {
 			continue
 		}
-		key, _ := proto.MarshalOptions{Deterministic: true}.Marshal(spec) // It was decoded from valid input.
+		// The spec was decoded from valid input.
+		key, _ := proto.MarshalOptions{Deterministic: true}.Marshal(spec)
 		if byRules[string(key)] == nil {
 			groups = append(groups, &group{spec: spec})
 			byRules[string(key)] = groups[len(groups)-1]
@@ -140,11 +143,11 @@ func (p *planner) addWaypointPolicies(s sourceResource, covered []*service) {
 	}
 }
 
-// addZtunnelPolicy adds the L4 policy that protects the pods themselves. It never
-// allows a direct connection on which s could have denied a request.
+// addZtunnelPolicy adds the L4 policy that protects the pods themselves. It
+// never allows a direct connection on which s could have denied a request.
 func (p *planner) addZtunnelPolicy(s sourceResource) {
 	if dryRun, _ := strconv.ParseBool(s.policy.Annotations[istio.DryRun]); dryRun {
-		return // A dry run protects nothing.
+		return // A dry-run policy protects nothing.
 	}
 	old := proto.CloneOf(s.policy.Spec)
 	spec, file := &securityv1beta1.AuthorizationPolicy{Selector: old.GetSelector()}, ZtunnelFile
@@ -153,14 +156,16 @@ func (p *planner) addZtunnelPolicy(s sourceResource) {
 		fromWaypoint := &securityv1beta1.Rule{From: []*securityv1beta1.Rule_From{{
 			Source: &securityv1beta1.Source{Principals: []string{p.WaypointIdentity}},
 		}}}
-		// A rule with any HTTP condition is dropped whole, as a sidecar drops it for
-		// TCP ports. Keeping its other alternatives would open those ports.
+		// A rule with any HTTP condition is dropped entirely, just as a sidecar
+		// drops it for TCP ports. Keeping its other alternatives would open
+		// those ports.
 		spec.Rules = append([]*securityv1beta1.Rule{fromWaypoint}, slices.DeleteFunc(old.Rules, ruleNeedsHTTP)...)
 	case securityv1beta1.AuthorizationPolicy_DENY, securityv1beta1.AuthorizationPolicy_CUSTOM:
 		if s.needsHTTP() {
 			file = StrictFile
 		} else if s.Namespace != p.Namespace {
-			return // ztunnel enforces the mesh-wide policy itself.
+			// ztunnel enforces the mesh-wide policy itself.
+			return
 		}
 		spec.Action, spec.Rules = securityv1beta1.AuthorizationPolicy_DENY, old.Rules
 		for _, r := range spec.Rules {

@@ -15,8 +15,8 @@ import (
 
 func pick(r *rand.Rand, choices ...string) string { return choices[r.IntN(len(choices))] }
 
-// randomMesh returns a namespace with sidecars, Services whose ports differ from
-// their pods', and a few random policies.
+// randomMesh returns a namespace with sidecars, Services whose ports differ
+// from their pods', and a few random policies.
 func randomMesh(r *rand.Rand) string {
 	documents := []string{
 		"apiVersion: v1\nkind: Namespace\nmetadata: {name: shop, labels: {istio-injection: enabled}}",
@@ -111,12 +111,14 @@ func decide(t *testing.T, j *proxypath.Evaluator, target string, q query.Query) 
 	return decision
 }
 
-// For random sidecar meshes and random requests:
+// TestMigrationPreservesDecisions verifies the following for random sidecar
+// meshes and random requests:
 //
-//   - every changed decision is reported for its destination;
-//   - a Service that uses the waypoint keeps all of its decisions, unless a
-//     mesh-wide DENY policy, which cannot be replaced, also sees the waypoint;
-//   - no step of the migration allows a request that the sidecars denied.
+//   - Every changed decision is reported for its destination.
+//   - A Service that uses the waypoint keeps all of its decisions, unless a
+//     mesh-wide DENY policy, which cannot be replaced, also applies to the
+//     waypoint's connections.
+//   - No step of the migration allows a request that the sidecars denied.
 func TestMigrationPreservesDecisions(t *testing.T) {
 	words := map[proxypath.Decision]string{
 		proxypath.Allow: policydiff.Allowed, proxypath.Deny: policydiff.Denied, proxypath.Depends: policydiff.Depends,

@@ -1,15 +1,17 @@
-// Package migrate converts the policies of a namespace from sidecars to a waypoint.
+// Package migrate converts the policies of a namespace from sidecars to a
+// waypoint.
 //
-// A sidecar enforces all policies that select its pod. In ambient mode the work is
-// split, so each such policy becomes up to two:
+// A sidecar enforces all policies that select its pod. In ambient mode the work
+// is split between the waypoint and ztunnel, so each such policy becomes up to
+// two:
 //
-//   - A waypoint policy targets the Services of the selected pods. It has the same
-//     rules, with pod ports translated to Service ports.
-//   - A ztunnel policy keeps the selector and protects the pods from clients that
-//     bypass the waypoint. ztunnel cannot see HTTP, so the policy is made stricter
-//     where it has to be. It always admits the waypoint.
+//   - A waypoint policy targets the Services of the selected pods. It has the
+//     same rules, with pod ports translated to Service ports.
+//   - A ztunnel policy keeps the selector and protects the pods from clients
+//     that bypass the waypoint. ztunnel cannot inspect HTTP, so this policy is
+//     made stricter where necessary. It always admits the waypoint.
 //
-// It is part of the command line's inside, which may change with any release: see docs/reference/compatibility.md.
+// The API of this package may change in any release.
 package migrate
 
 import (
@@ -25,13 +27,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// A Plan is the migration of one namespace.
+// A Plan describes the migration of one namespace from sidecars to a waypoint.
 type Plan struct {
 	Namespace string
-	// Waypoint is the name of the Gateway. The plan creates it unless the input has
-	// it.
+	// Waypoint is the name of the waypoint's Gateway. The plan creates the
+	// Gateway unless it is already in the input.
 	Waypoint string
-	// Identity is the waypoint's, which the pods will accept.
+	// WaypointIdentity is the principal of the waypoint, from which the pods
+	// will accept connections.
 	WaypointIdentity string
 	// Services are the names of the Services that will use the waypoint.
 	Services []string
@@ -39,13 +42,14 @@ type Plan struct {
 	Files []File
 	// Replaced lists the resources that are deleted at the end.
 	Replaced []istio.Object
-	// Limitations describes what could not be converted exactly.
+	// Limitations describes the parts of the policies that could not be
+	// converted exactly.
 	Limitations []string
 
 	originalMesh *manifest.Set
 }
 
-// A File is one step's manifests.
+// A File holds the manifests for one step of the migration.
 type File struct {
 	Name string
 	Kind FileKind
@@ -56,30 +60,31 @@ type File struct {
 type FileKind int
 
 const (
-	// WaypointFile has the Gateway and its policies. It has no effect until a
-	// Service uses the waypoint.
+	// WaypointFile contains the Gateway and its policies. It has no effect
+	// until a Service uses the waypoint.
 	WaypointFile FileKind = iota
-	// ZtunnelFile has the L4 policies that sidecars can enforce without changing a
-	// decision, other than admitting the waypoint.
+	// ZtunnelFile contains the L4 policies that sidecars can enforce without
+	// changing any decision, other than admitting the waypoint.
 	ZtunnelFile
-	// StrictFile has the L4 policies that deny direct connections because ztunnel
-	// cannot evaluate the HTTP conditions of a DENY or CUSTOM policy.
+	// StrictFile contains the L4 policies that deny direct connections because
+	// ztunnel cannot evaluate the HTTP conditions of a DENY or CUSTOM policy.
 	StrictFile
 )
 
-// A service is a Service of the namespace with the workloads behind it.
+// A service is a Service in the migrated namespace, together with the workloads
+// that it selects.
 type service struct {
 	*istio.Service
 	workloads []*istio.Workload
-	// assumed is true if the input has no workload, so that only the labels of the
-	// Service's selector are known.
+	// workloadAssumed is true if the input has no workload for the Service, so
+	// that only the labels of the Service's selector are known.
 	workloadAssumed bool
-	// bound is true if the Service will use the waypoint.
+	// usesWaypoint is true if the Service will use the waypoint.
 	usesWaypoint bool
 }
 
-// A source is a policy or RequestAuthentication that sidecars of the namespace
-// enforce.
+// A sourceResource is an AuthorizationPolicy or RequestAuthentication that the
+// namespace's sidecars enforce and that must be converted.
 type sourceResource struct {
 	istio.Object
 	selector       *typev1beta1.WorkloadSelector
@@ -89,17 +94,18 @@ type sourceResource struct {
 
 func (s sourceResource) String() string { return s.Kind + " " + s.Namespace + "/" + s.Name }
 
-// needsHTTP reports whether ztunnel cannot enforce s.
+// needsHTTP reports whether enforcing s requires inspecting HTTP, which ztunnel
+// cannot do.
 func (s sourceResource) needsHTTP() bool {
 	return s.policy == nil || s.policy.Spec.GetAction() == securityv1beta1.AuthorizationPolicy_CUSTOM ||
 		slices.ContainsFunc(s.policy.Spec.GetRules(), ruleNeedsHTTP)
 }
 
-// planner holds the state of [New].
+// A planner holds the state of one call to [New].
 type planner struct {
 	*Plan
 	services  []*service
-	usedNames map[string]bool // of the resources in the namespace, old and new
+	usedNames map[string]bool // existing and generated resource names
 	files     [3]yamlStream
 }
 
@@ -133,8 +139,9 @@ func New(set *manifest.Set, namespace, waypoint string) (*Plan, error) {
 	return p.Plan, nil
 }
 
-// withSidecars returns set, assuming sidecars wherever it does not say how the
-// namespace is enrolled.
+// withSidecars returns set, or a copy in which the pods of namespace are
+// assumed to have sidecars if the input does not show their data plane mode. It
+// returns an error if the input shows that there are no sidecars.
 func withSidecars(set *manifest.Set, namespace string) (*manifest.Set, error) {
 	mode := set.NamespaceMode(namespace)
 	hasSidecar := func(w *istio.Workload) bool { return w.Mode == istio.HasSidecar && !w.Gateway }
@@ -180,7 +187,7 @@ func (p *planner) addGateway() error {
 	return nil
 }
 
-// sources returns the resources to convert: those without targetRefs in the
+// resourcesToConvert returns the resources without targetRefs in the migrated
 // namespace and in the root namespace, except those that select only gateways.
 func (p *planner) resourcesToConvert() (sources []sourceResource) {
 	add := func(s sourceResource, spec manifest.AttachmentSpec) {
@@ -216,7 +223,8 @@ func (p *planner) resourcesToConvert() (sources []sourceResource) {
 	return sources
 }
 
-// coverage says how many of a Service's pods a selector selects.
+// A podCoverage indicates whether a selector matches none, some or all of a
+// Service's pods.
 type podCoverage int
 
 const (
@@ -250,7 +258,8 @@ func (s *service) coverage(selector *typev1beta1.WorkloadSelector) podCoverage {
 
 // bindServices decides which Services will use the waypoint. A waypoint policy
 // applies to a whole Service. A Service whose pods have different policies
-// therefore stays without one, because merging them could allow more than before.
+// therefore does not get a waypoint, because merging the policies could allow
+// more than before.
 func (p *planner) bindServices(sources []sourceResource) {
 	for i := range p.originalMesh.Mesh.Services {
 		s := &service{Service: &p.originalMesh.Mesh.Services[i]}
@@ -277,7 +286,8 @@ func (p *planner) bindServices(sources []sourceResource) {
 	}
 }
 
-// whyUnbound returns why s cannot use the waypoint, or "" if it can.
+// waypointBlocker returns the reason why s cannot use the waypoint, or "" if it
+// can.
 func (p *planner) waypointBlocker(s *service, sources []sourceResource) string {
 	switch {
 	case s.Kind != "Service":

@@ -41,8 +41,8 @@ func ruleNeedsHTTP(r *securityv1beta1.Rule) bool {
 		slices.ContainsFunc(r.GetWhen(), conditionNeedsHTTP)
 }
 
-// widenToL4 removes the conditions of a DENY rule that ztunnel cannot evaluate, so
-// that it matches every connection on which it could have matched a request.
+// widenToL4 removes the conditions of a DENY rule that ztunnel cannot evaluate,
+// so that it matches every connection on which it could have matched a request.
 func widenToL4(r *securityv1beta1.Rule) {
 	for _, f := range r.From {
 		f.Source = l4Source(f.GetSource())
@@ -54,8 +54,8 @@ func widenToL4(r *securityv1beta1.Rule) {
 	dropMatchAll(r)
 }
 
-// dropMatchAll removes a "from" or "to" list that has an empty alternative. Such a
-// list is meant to match everything, but Istio rejects it.
+// dropMatchAll removes from r a "from" or "to" list that has an empty entry.
+// Such a list is meant to match everything, but Istio rejects it.
 func dropMatchAll(r *securityv1beta1.Rule) {
 	if slices.ContainsFunc(r.From, func(f *securityv1beta1.Rule_From) bool { return proto.Size(f.GetSource()) == 0 }) {
 		r.From = nil
@@ -76,10 +76,11 @@ func usesPorts(spec *securityv1beta1.AuthorizationPolicy) bool {
 	})
 }
 
-// A portMap has the Service ports that lead to each pod port.
+// A portMap maps each pod port to the Service ports that route to it.
 type portMap map[uint64][]string
 
-// portsOf returns nil if a target port is unknown or differs between workloads.
+// portMapOf returns the port map of s. It returns nil if a target port is
+// unknown or differs between workloads.
 func (p *planner) portMapOf(s *service) portMap {
 	ports := portMap{}
 	for _, port := range s.Ports {
@@ -94,8 +95,8 @@ func (p *planner) portMapOf(s *service) portMap {
 	return ports
 }
 
-// translate replaces the pod ports of r with Service ports. It returns false if the
-// rule can no longer match, because the Service does not expose its ports.
+// translate replaces the pod ports of r with Service ports. It returns false if
+// the rule can no longer match, because the Service does not expose its ports.
 func (m portMap) translate(r *securityv1beta1.Rule) bool {
 	canMatch, hadTo := true, len(r.To) > 0
 	r.To = slices.DeleteFunc(r.To, func(t *securityv1beta1.Rule_To) bool {
@@ -114,8 +115,8 @@ func (m portMap) translate(r *securityv1beta1.Rule) bool {
 	return canMatch
 }
 
-// translateLists translates a list of ports and its negation. It returns false if
-// the first list has become empty.
+// translateLists translates a list of ports and its negated counterpart in
+// place. It returns false if the positive list becomes empty as a result.
 func (m portMap) translateLists(ports, notPorts *[]string) bool {
 	hadPorts := len(*ports) > 0
 	for _, list := range []*[]string{ports, notPorts} {

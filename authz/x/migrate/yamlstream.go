@@ -12,13 +12,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// A document is a stream of YAML resources.
+// A yamlStream accumulates Kubernetes resources as a multi-document YAML file.
 type yamlStream struct {
 	text []byte
 	err  error
 }
 
-// add appends a resource of the same kind as s.
+// add appends a resource with the given namespace, name and spec, of the same
+// kind as s.
 func (d *yamlStream) add(s sourceResource, namespace, name string, spec proto.Message) {
 	metadata := map[string]any{"namespace": namespace, "name": name}
 	if s.policy != nil && s.policy.Annotations[istio.DryRun] != "" {

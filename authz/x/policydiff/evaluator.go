@@ -13,14 +13,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// judge decides for one side.
+// A sideEvaluator evaluates requests against one side of a comparison.
 type sideEvaluator struct {
 	proxypath.Evaluator
 	options  proxypath.Options
 	plan     *proxypath.Plan
-	policies []istio.Policy // that some proxy on the way decides by
-	issuers  []string       // of tokens that are known there
-	err      error          // the first, which ends everything
+	policies []istio.Policy // enforced by some proxy on the path
+	issuers  []string       // JWT issuers that those proxies accept
+	err      error          // evaluation error; aborts the comparison
 }
 
 func newSideEvaluator(s Side) (*sideEvaluator, error) {
@@ -59,8 +59,11 @@ func (j *sideEvaluator) proxies() []*proxypath.Proxy {
 	return out
 }
 
-// Key is the same for all targets of which the comparison has the same result. Same tells that nothing differs that could make a difference: neither who
-// decides by what, nor any of the policies, of which changed tells by namespace/name.
+// ComparisonKey returns a key that is equal for all targets whose comparison
+// has the same result. The result same is true if no decision can differ
+// between the sides: the same proxies enforce the same policies, and none of
+// those policies has changed. The function changed reports whether the policy
+// with the given namespace/name differs between the sides.
 func ComparisonKey(before, after Side, changed func(policy string) bool) (key string, same bool, err error) {
 	was, err := newSideEvaluator(before)
 	if err != nil {
@@ -76,10 +79,12 @@ func ComparisonKey(before, after Side, changed func(policy string) bool) (key st
 	return a + "\n" + b, same, nil
 }
 
-// key is the same for targets and sides that decide alike if their policies are the same.
+// key returns a string that is equal for targets and sides that make the same
+// decisions, provided that their policies are unchanged.
 func (j *sideEvaluator) key() string { return j.planKey(j.plan) + j.routesKey() }
 
-// routes is the same for sides whose routes make the same of requests.
+// routesKey returns a string that is equal for sides whose routes rewrite
+// requests in the same way.
 func (j *sideEvaluator) routesKey() string {
 	var all []string
 	for _, r := range j.Set.Routes(j.plan.Destination) {
@@ -105,7 +110,7 @@ func (j *sideEvaluator) planKey(plan *proxypath.Plan) string {
 					names = append(names, policy.Namespace+"/"+policy.Name)
 				}
 			}
-			slices.Sort(names) // their order in the input says nothing
+			slices.Sort(names) // the input order is irrelevant
 			fmt.Fprint(&b, names)
 			for _, r := range jwtsim.RulesFor(j.Set, &p.Target) {
 				fmt.Fprintf(&b, " %s %v %v", r.Issuer, r.Required, r.Audiences)
@@ -115,7 +120,9 @@ func (j *sideEvaluator) planKey(plan *proxypath.Plan) string {
 	return b.String()
 }
 
-// otherWay is the same for clients about which the same proxies decide; "" if these are as for one of which nothing is known.
+// clientPathKey returns a string that is equal for clients whose requests are
+// evaluated by the same proxies. It returns "" if client takes the same path as
+// an unknown client.
 func (j *sideEvaluator) clientPathKey(client string) string {
 	o := j.options
 	o.Client = client
@@ -124,12 +131,14 @@ func (j *sideEvaluator) clientPathKey(client string) string {
 		return ""
 	}
 	if len(j.Set.Routes(plan.Destination)) > 0 {
-		return client // each gateway has its own
+		return client // each gateway has different routes
 	}
 	return j.planKey(plan)
 }
 
-// target is what requests are made for: the client's side, whoever enforces the policies.
+// witnessTarget returns the target for which witness requests are generated.
+// Witnesses describe requests as the client sends them, regardless of which
+// proxies enforce the policies.
 func (j *sideEvaluator) witnessTarget() istio.Target {
 	t := istio.Target{
 		Version: j.options.Version, TrustDomains: j.options.TrustDomains, RootNamespace: j.Set.RootNamespace(),
@@ -141,7 +150,8 @@ func (j *sideEvaluator) witnessTarget() istio.Target {
 	return t
 }
 
-// swap is the judge with the other side's form of a policy in place of its own.
+// withPolicyFrom returns a copy of j in which the policy that e names is
+// replaced by its version in other, or is removed if other does not have it.
 func (j *sideEvaluator) withPolicyFrom(e *PolicyEdit, other *manifest.Set) *sideEvaluator {
 	out := *j
 	out.Evaluator = proxypath.Evaluator{Set: j.Set, PathOptions: j.PathOptions,

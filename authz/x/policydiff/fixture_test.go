@@ -12,8 +12,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 )
 
-// Each fixture begins with prose. Sections `before` and `after` are the two inputs, for Service/shop/cart; `report` is the
-// expected output.
+// TestCompareFixtures runs the fixtures in testdata. Each has a description,
+// the two inputs for Service/shop/cart in the sections "before" and "after",
+// and the expected output in "report".
 func TestCompareFixtures(t *testing.T) {
 	fixture.Run(t, "testdata/*.txt", func(t *testing.T, text string) string {
 		prose, sections := fixture.Parse(text)

@@ -1,15 +1,20 @@
-// Package policydiff compares two sets of policies by what they decide: it asks both of them the same witnesses (package
-// witness) and groups the requests whose verdict changes by the policies that decide.
+// Package policydiff compares two sets of policies by their decisions. It
+// evaluates the same generated requests (see package witness) against both
+// sets, and groups the requests whose decision changes by the policies that
+// decide them.
 //
-//	target := way.Options{Choice: manifest.Choice{For: "Service/shop/cart"}}
-//	report, err := policydiff.Compare(policydiff.Side{Set: old, Options: target}, policydiff.Side{Set: new, Options: target}, policydiff.Options{})
+//	target := proxypath.Options{TargetOptions: manifest.TargetOptions{For: "Service/shop/cart"}}
+//	before := policydiff.Side{Set: oldSet, Options: target}
+//	after := policydiff.Side{Set: newSet, Options: target}
+//	report, err := policydiff.Compare(before, after, policydiff.Options{})
 //	for _, c := range report.Changes {
 //		fmt.Println(c)
 //	}
 //
-// That no change is found is no proof that there is none; [Report.Coverage] says how far the search went.
+// Finding no change does not prove that there is none. [Report.Coverage] shows
+// how far the search went.
 //
-// It is part of the command line's inside, which may change with any release: see docs/reference/compatibility.md.
+// The API of this package may change in any release.
 package policydiff
 
 import (
@@ -28,59 +33,70 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/witness"
 )
 
-// Side is one of the two sets, with the question what to compare for: the same target on both sides.
+// A Side is one of the two policy sets to compare, together with the target to
+// compare them for. Both sides must have the same target.
 type Side struct {
 	Set         *manifest.Set
-	PathOptions pathnorm.Options // the mesh's normalisation
+	PathOptions pathnorm.Options // the mesh's path normalization
 	Options     proxypath.Options
 }
 
-// Options of Compare.
+// Options configures [Compare].
 type Options struct {
-	// Defaults is what a request has where no policy cares; see witness.Options.
+	// Defaults provides the request attributes that no policy constrains. See
+	// witness.Options.
 	Defaults query.Query
-	// Ports that clients can dial; nil: any.
+	// Ports lists the ports that clients can dial. If it is nil, any port is
+	// possible.
 	Ports []uint16
-	// Clients may go other ways than those that policies name: see way.Clients.
+	// Clients lists additional client identities to try because their requests
+	// may pass through different proxies. See proxypath.ClientsWithOtherPaths.
 	Clients []string
-	// Limit bounds the requests; 0 is witness.DefaultLimit.
+	// Limit is the maximum number of requests to generate. Zero means
+	// witness.DefaultLimit.
 	Limit int
 }
 
-// Report is what changes for one target.
+// A Report lists the decision changes for one target.
 type Report struct {
 	Changes []Change `json:"changes"`
-	// Edits are the policies that were added, removed or changed and that apply to the target on either side.
+	// Edits lists the policies that were added, removed or changed and that
+	// apply to the target on either side.
 	Edits    []PolicyEdit     `json:"edits"`
 	Coverage witness.Coverage `json:"coverage"`
 }
 
-// Change is every request found whose verdict changes from one to another for the same reasons.
+// A Change is a group of requests that all have the same decision and deciding
+// policy before, and the same different decision and deciding policy after.
 type Change struct {
 	Before Decision `json:"before"`
 	After  Decision `json:"after"`
-	// Witness is the simplest of the requests.
+	// Witness is the simplest request in the group.
 	Witness query.Query `json:"-"`
-	// Flags ask for the witness with waypoint authz check.
+	// Flags are the "waypoint authz check" arguments that reproduce Witness.
 	Flags []string `json:"flags"`
-	// Requests counts them.
+	// RequestCount is the number of generated requests in the group.
 	RequestCount int `json:"requests"`
 
-	samples []query.Query // for asking which edits are at work
+	samples []query.Query // used to find the edits responsible
 }
 
-// Verdict is what one side says.
+// A Decision is the outcome of a request on one side of the comparison.
 type Decision struct {
-	// Word is ALLOWED, DENIED, ASKED when the request passes if an extension provider agrees, or DEPENDS where the input does not tell who enforces the
-	// policies, and that matters.
+	// Result is one of [Allowed], [Denied], [Delegated] and [Depends].
+	// Delegated means that the request passes if an extension provider allows
+	// it. Depends means that the outcome depends on which proxies enforce the
+	// policies, which the input does not show.
 	Result string `json:"verdict"`
-	// By says who decided: a policy and rule such as shop/readers rules[0], or in words what did not match.
+	// DecidedBy names the deciding policy and rule, such as "shop/readers
+	// rules[0]", or explains that no policy matched.
 	DecidedBy string `json:"by"`
-	// Source is the policy's rule; zero when none matched.
+	// Source identifies the deciding rule. It is the zero value if no rule
+	// matched.
 	Source authz.Source `json:"source,omitzero"`
 }
 
-// The words of verdicts.
+// The values of [Decision.Result].
 const (
 	Allowed   = "ALLOWED"
 	Denied    = "DENIED"
@@ -88,12 +104,13 @@ const (
 	Depends   = "DEPENDS"
 )
 
-// Edit is a policy that is not the same on both sides.
+// A PolicyEdit describes a policy that differs between the two sides.
 type PolicyEdit struct {
 	Namespace string `json:"namespace"`
 	Name      string `json:"name"`
-	Kind      string `json:"what"` // added, removed or changed
-	// Effect tells whether any of the changes would not be there without this edit.
+	Kind      string `json:"what"` // "added", "removed" or "changed"
+	// HasEffect is true if at least one of the reported changes depends on this
+	// edit.
 	HasEffect bool `json:"effect"`
 }
 
@@ -102,7 +119,9 @@ func (c Change) String() string {
 		c.After.DecidedBy, &c.Witness)
 }
 
-// Compare asks both sides. An error is one of the policies.
+// Compare evaluates generated requests against both sides and reports the
+// decisions that differ. It returns an error if the policies of either side are
+// invalid.
 func Compare(before, after Side, o Options) (*Report, error) {
 	was, err := newSideEvaluator(before)
 	if err != nil {
@@ -135,7 +154,9 @@ func Compare(before, after Side, o Options) (*Report, error) {
 	plain := len(found.Queries)
 	found.Queries = append(found.Queries, preRewriteRequests(found.Queries, was, is)...)
 	perClient := slices.Concat(found.Queries[:min(plain, maxRequestsPerClient)], found.Queries[plain:])
-	const maxClientsPerPath = 3 // policies may tell them apart, but each of a hundred gateways would take too long
+	// Policies may distinguish clients on the same path, but trying each of a
+	// hundred gateways would take too long.
+	const maxClientsPerPath = 3
 	tried := map[[2]string]int{{}: maxClientsPerPath}
 	for _, client := range o.Clients {
 		pathKeys := [2]string{was.clientPathKey(client), is.clientPathKey(client)}
@@ -167,7 +188,8 @@ func Compare(before, after Side, o Options) (*Report, error) {
 		if c.RequestCount++; len(c.samples) < maxSamplesPerChange {
 			c.samples = append(c.samples, *q)
 		}
-		// Plain requests come first in the search; a later one is simpler only if it says less.
+		// The search yields simple requests first, so a later request replaces
+		// the witness only if it specifies fewer attributes.
 		if queryComplexity(q) < queryComplexity(&c.Witness) {
 			c.Witness = *q
 		}
@@ -175,7 +197,8 @@ func Compare(before, after Side, o Options) (*Report, error) {
 	for i := range report.Changes {
 		report.Changes[i].Flags = report.Changes[i].Witness.Args()
 	}
-	// What opens comes first: it is what a reviewer must not miss.
+	// Changes that allow requests are listed first, because a reviewer must not
+	// miss them.
 	slices.SortStableFunc(report.Changes, func(a, b Change) int {
 		return cmp.Or(-cmp.Compare(a.After.permissiveness(), b.After.permissiveness()),
 			cmp.Compare(a.Before.DecidedBy, b.Before.DecidedBy), cmp.Compare(a.After.DecidedBy, b.After.DecidedBy))
@@ -188,7 +211,9 @@ func Compare(before, after Side, o Options) (*Report, error) {
 	return report, nil
 }
 
-// rewritten are requests that routes make into those of the search: the constants of policies are what a proxy sees, and not what a client sends.
+// preRewriteRequests returns client requests that routes would rewrite to the
+// requests in all. They are needed because the constants in policies describe a
+// request as the proxy sees it, not as the client sends it.
 func preRewriteRequests(all []query.Query, sides ...*sideEvaluator) []query.Query {
 	var out []query.Query
 	for i := 0; i < len(all) && len(out) < maxRequestsPerClient; i++ {
@@ -203,7 +228,9 @@ func preRewriteRequests(all []query.Query, sides ...*sideEvaluator) []query.Quer
 	return out
 }
 
-// weight is how much a query says. That a client has no identity is more to believe than that it has one.
+// queryComplexity measures how many attributes q specifies. A client without an
+// identity counts as more complex than one with an identity, because it is less
+// plausible.
 func queryComplexity(q *query.Query) int {
 	n := len(q.Args())
 	if q.Source == "" {
@@ -212,14 +239,18 @@ func queryComplexity(q *query.Query) int {
 	return n
 }
 
-// maxKept bounds the requests of a change that are asked again for each edit.
+// maxSamplesPerChange limits the number of requests of a change that are
+// evaluated again for each edit.
 const maxSamplesPerChange = 50
 
-// maxElsewhere bounds the requests that are made again for each client that goes another way: those that show each rule come first.
+// maxRequestsPerClient limits the number of requests that are repeated for each
+// client that takes a different path. The requests that exercise each rule are
+// generated first, so they are kept.
 const maxRequestsPerClient = 5000
 
-// ascribe finds out whether an edit is at work: whether on either side some verdict of a change would be another if this policy
-// were as it is on the other side.
+// markEffect sets e.HasEffect if, on either side, replacing the edited policy
+// with the other side's version alters the decision for a sample request of
+// some change.
 func (r *Report) markEffect(e *PolicyEdit, was, is *sideEvaluator) error {
 	for _, side := range [][2]*sideEvaluator{{was, is}, {is, was}} {
 		swapped := side[0].withPolicyFrom(e, side[1].Set)
@@ -243,7 +274,9 @@ func (v Decision) permissiveness() int {
 	return map[string]int{Denied: 0, Depends: 1, Delegated: 2, Allowed: 3}[v.Result]
 }
 
-// editsOf compares by name, and lists all policies of both sides with those that differ first.
+// diffPolicies matches policies by name and returns the edits between before
+// and after. It also returns all policies of both sides, with those that differ
+// first.
 func diffPolicies(before, after []istio.Policy) (edits []PolicyEdit, all []istio.Policy) {
 	var same []istio.Policy
 	byName := func(list []istio.Policy) map[[2]string]*istio.Policy {
@@ -275,7 +308,8 @@ func diffPolicies(before, after []istio.Policy) (edits []PolicyEdit, all []istio
 	return edits, append(all, same...)
 }
 
-// Opens is above zero for a change that lets more through, below zero for one that lets through less.
+// PermissivenessDelta returns a positive number if c makes the policies more
+// permissive, and a negative number if it makes them more restrictive.
 func (c *Change) PermissivenessDelta() int {
 	return c.After.permissiveness() - c.Before.permissiveness()
 }

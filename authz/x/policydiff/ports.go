@@ -10,7 +10,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// asDialled writes the ports in policies that the pods' own proxies enforce, which are those of containers, as the Service's: requests are made of what clients dial.
+// withServicePorts returns policies with container ports translated to Service
+// ports. Policies that sidecars or ztunnel enforce refer to container ports,
+// but requests are generated with the ports that clients dial.
 func withServicePorts(policies []istio.Policy, ports []uint16, sides ...*sideEvaluator) []istio.Policy {
 	servicePorts := map[string][]string{}
 	for _, port := range ports {
@@ -30,7 +32,7 @@ func withServicePorts(policies []istio.Policy, ports []uint16, sides ...*sideEva
 			if as := servicePorts[v]; as != nil {
 				out = append(out, as...)
 			} else {
-				out = append(out, v) // nobody can dial it
+				out = append(out, v) // no Service port routes to it
 			}
 		}
 		return out

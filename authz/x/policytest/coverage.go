@@ -8,29 +8,35 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 )
 
-// Coverage is which parts of the policies the cases have hit. An alternative (a from with a to entry of a rule) is hit by a
-// request that matches it and reaches its action: a request that a DENY policy has refused reaches no ALLOW.
+// Coverage describes which parts of the policies the cases exercise. An
+// alternative, which is a pair of a from and a to entry of a rule, is hit by a
+// request that matches it and reaches its action. For example, a request that a
+// DENY policy denies never reaches an ALLOW policy.
 type Coverage struct {
-	// Alternatives of the policies that are for a Service, a Gateway, or the pods of some case.
+	// Alternatives is the number of alternatives in the policies that target a
+	// Service or Gateway, or that select the pods of some case.
 	Alternatives int `json:"alternatives"`
 	Hit          int `json:"hit"`
-	// Missed are the alternatives that no case hits.
+	// Missed lists the alternatives that no case hits.
 	Missed []MissedAlternative `json:"missed,omitempty"`
-	// Uncounted are policies without targetRefs of which no case is about the pods.
+	// ExcludedPolicies lists the policies without targetRefs whose pods no case
+	// targets. They do not count toward coverage.
 	ExcludedPolicies []string `json:"uncounted,omitempty"`
 }
 
-// Missed is an alternative that no case hits.
+// A MissedAlternative is an alternative of a rule that no case hits.
 type MissedAlternative struct {
 	Policy      string `json:"policy"` // namespace/name
-	Part        string `json:"part"`   // rules[0] from[1] to[0]
-	Field       string `json:"field"`  // the part's place in the policy, for its line
-	PolicyIndex int    `json:"-"`      // of the policy
-	// Why is "" or what keeps every case from hitting it: no case is about a target of the policy.
+	Part        string `json:"part"`   // such as rules[0] from[1] to[0]
+	Field       string `json:"field"`  // field path, for finding the line
+	PolicyIndex int    `json:"-"`      // index in the input's policies
+	// Reason explains why no case can hit the alternative if no case has a
+	// target that its policy applies to. Otherwise it is empty.
 	Reason string `json:"why,omitempty"`
 }
 
-// Percent of the alternatives that are hit; 100 when there are none.
+// Percent returns the percentage of alternatives that are hit, or 100 if there
+// are no alternatives.
 func (c Coverage) Percent() float64 {
 	if c.Alternatives == 0 {
 		return 100
@@ -38,13 +44,15 @@ func (c Coverage) Percent() float64 {
 	return 100 * float64(c.Hit) / float64(c.Alternatives)
 }
 
-// cover collects hits.
+// A coverageTracker records which alternatives the cases hit.
 type coverageTracker struct {
-	alternatives         []dnf.Alternative
-	hit                  []bool
-	policyApplied        []bool // by policy: some case is about a target of it, or hits it on the way
+	alternatives []dnf.Alternative
+	hit          []bool
+	// policyApplied records, for each policy, whether some case has a target
+	// that the policy applies to or hits the policy at a later proxy.
+	policyApplied        []bool
 	policies             []istio.Policy
-	alternativesByPolicy [][]int // alternatives by policy
+	alternativesByPolicy [][]int // indexes into alternatives
 }
 
 func newCoverageTracker(policies []istio.Policy) coverageTracker {
@@ -59,20 +67,22 @@ func newCoverageTracker(policies []istio.Policy) coverageTracker {
 	}
 }
 
-// asked is an alternative as requests for one target are put to it.
+// A coverageProbe is an alternative compiled for one target, with pointers to
+// its coverage flags.
 type coverageProbe struct {
 	matcher       dnf.Matcher
-	order         int // of its action in a chain
+	order         int // see actionOrder
 	hit           *bool
-	policyApplied *bool // of its policy
+	policyApplied *bool
 }
 
-// order in which actions are asked.
+// actionOrder returns the position of action in the order of evaluation.
 func actionOrder(action string) int {
 	return map[string]int{"CUSTOM": 0, "AUDIT": 1, "DENY": 2, "ALLOW": 3}[action]
 }
 
-// ask marks the alternative if the request matches and reaches it.
+// record marks the alternative as hit if the request r, whose result was v,
+// matches it and reaches its action.
 func (a *coverageProbe) record(r *authz.Request, v *authz.Verdict) {
 	if *a.hit || !a.matcher.Match(r) {
 		return
@@ -82,7 +92,7 @@ func (a *coverageProbe) record(r *authz.Request, v *authz.Verdict) {
 	}
 }
 
-// deciding is the action that a verdict comes from.
+// decidingAction returns the action of the policy that produced v.
 func decidingAction(v *authz.Verdict) string {
 	if v.Source.Provider != "" {
 		return "CUSTOM"
@@ -90,7 +100,8 @@ func decidingAction(v *authz.Verdict) string {
 	return v.Action.String()
 }
 
-// asksOf are the alternatives of those of some policies that apply to a target.
+// probesFor returns a probe for each alternative of the policies that have the
+// given indexes and apply to t.
 func (c *coverageTracker) probesFor(indexes []int, t istio.Target) ([]coverageProbe, error) {
 	var out []coverageProbe
 	for _, i := range indexes {
@@ -105,7 +116,7 @@ func (c *coverageTracker) probesFor(indexes []int, t istio.Target) ([]coveragePr
 		if len(chain) == 0 {
 			continue
 		}
-		if len(c.alternativesByPolicy[i]) == 0 { // it has nothing that could be missed
+		if len(c.alternativesByPolicy[i]) == 0 { // no alternatives that could be missed
 			c.policyApplied[i] = true
 		}
 		for _, j := range c.alternativesByPolicy[i] {
@@ -153,7 +164,8 @@ func hasTargetRefs(p *istio.Policy) bool {
 	return p.Spec.GetTargetRef() != nil || len(p.Spec.GetTargetRefs()) > 0
 }
 
-// field is the narrowest field that an alternative has to itself.
+// alternativeField returns the path of the most specific field that
+// distinguishes a from the other alternatives of its policy.
 func alternativeField(a *dnf.Alternative) string {
 	f := fmt.Sprintf("spec.rules[%d]", a.RuleIndex)
 	switch {

@@ -9,20 +9,23 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/reasontext"
 )
 
-// Against is the mesh that cases are tried against, as its files tell it.
+// An Environment is the mesh, as described by its manifests, against which test
+// cases are run.
 type Environment struct {
 	Set *manifest.Set
-	// Choice is for cases that do not name a target.
+	// TargetOptions selects the target for cases that do not name one.
 	TargetOptions manifest.TargetOptions
 	PathOptions   pathnorm.Options
-	// Pods is how pods take part in the mesh where the files do not tell.
+	// DefaultPodMode is the data plane mode of pods for which the manifests do
+	// not specify one.
 	DefaultPodMode istio.Mode
 }
 
-// Run asks for each case all proxies that its request meets. An error is one of the policies, with its place.
+// Run evaluates each case at every proxy that its request passes through. If a
+// policy is invalid, it returns an error that includes the policy's location.
 func (a *Environment) Run(cases []Case) (*Result, error) {
 	policies := a.Set.IstioPolicies()
-	// Mistakes are told also in policies that no case is about.
+	// Report invalid policies even if no case exercises them.
 	if _, err := istio.Compile(policies,
 		istio.Target{Version: a.TargetOptions.Version, RootNamespace: a.Set.RootNamespace()}); err != nil {
 		return nil, a.Set.LocateErrors(err)
@@ -43,9 +46,10 @@ func (a *Environment) Run(cases []Case) (*Result, error) {
 	return out, nil
 }
 
-// policyWords puts a reason into the words of policies.
+// reasonInPolicyTerms rewrites r in the terms of the AuthorizationPolicy API.
 func reasonInPolicyTerms(r authz.Reason) authz.Reason {
-	if r.Attribute == "any" { // istiod makes of a policy without rules one that matches nothing
+	// istiod compiles a policy without rules to a rule that matches nothing.
+	if r.Attribute == "any" {
 		return authz.Reason{Attribute: "the number of rules", Wanted: "at least 1", Got: "0"}
 	}
 	return authz.Reason{

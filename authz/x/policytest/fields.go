@@ -13,7 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// entryFields may stand in an entry of from or to, requestFields also in a case and in defaults.
+// entryFields lists the fields allowed in an entry of from or to. requestFields
+// lists those allowed in a case and in defaults.
 var (
 	entryFields = []string{
 		"source", "sourceIp", "remoteIp", "jwt", "method", "path", "host", "scheme", "headers", "port", "destinationIp",
@@ -26,7 +27,8 @@ func (p *parser) parseFields(n *yaml.Node, at string, f *fieldSetters, known []s
 	p.forEachKnownMember(n, at, known, func(key string, v *yaml.Node) { p.parseField(key, v, at+"."+key, f) })
 }
 
-// field reads one field of a request.
+// parseField parses the request field key, whose value is n, and adds a setter
+// for it to f.
 func (p *parser) parseField(key string, n *yaml.Node, at string, f *fieldSetters) {
 	switch key {
 	case "jwt":
@@ -98,7 +100,8 @@ func (p *parser) parseHeaders(n *yaml.Node, at string) []query.Header {
 	return out
 }
 
-// merged puts headers in place of those of the same name.
+// mergeHeaders returns old followed by more. Headers in more replace the
+// headers of the same name in old.
 func mergeHeaders(old, more []query.Header) []query.Header {
 	out := slices.DeleteFunc(slices.Clone(old), func(h query.Header) bool {
 		return slices.ContainsFunc(more, func(m query.Header) bool { return strings.EqualFold(h.Name, m.Name) })
@@ -106,7 +109,8 @@ func mergeHeaders(old, more []query.Header) []query.Header {
 	return append(out, more...)
 }
 
-// plain reads an object of any shape.
+// parseFreeformObject parses an object with arbitrary content, such as JWT
+// claims.
 func (p *parser) parseFreeformObject(n *yaml.Node, at string) map[string]any {
 	if n.Kind != yaml.MappingNode {
 		p.fail(n, at, "expected an object")
@@ -116,7 +120,8 @@ func (p *parser) parseFreeformObject(n *yaml.Node, at string) map[string]any {
 	if err := n.Decode(&m); err != nil {
 		p.fail(n, at, "%v", err)
 	}
-	// Whatever a metadata struct cannot hold is found now, where the line is known.
+	// Detect values that a metadata struct cannot hold here, where the line
+	// number is known.
 	if _, err := (&query.Query{Metadata: map[string]map[string]any{"": m}}).Request(pathnorm.None); err != nil {
 		p.fail(n, at, "%v", err)
 	}
@@ -141,10 +146,13 @@ func (p *parser) listItems(n *yaml.Node) []*yaml.Node {
 	return n.Content
 }
 
-// maxMerges bounds the merges of a table, which may go round in circles.
+// maxMerges limits the number of YAML merge keys that are expanded in one
+// table, because merges can be recursive.
 const maxMerges = 10_000
 
-// members walks an object. What is merged into it (<<) counts where the object itself does not say otherwise.
+// forEachMember calls each for every member of the object n. Members from a
+// merge key (<<) are included unless the object defines them itself. It returns
+// false if n is not an object or the merge limit is exceeded.
 func (p *parser) forEachMember(n *yaml.Node, at string, each func(key string, v *yaml.Node)) bool {
 	n = resolveAlias(n)
 	if n.Kind != yaml.MappingNode {
@@ -185,7 +193,8 @@ func (p *parser) forEachMember(n *yaml.Node, at string, each func(key string, v 
 	return true
 }
 
-// object walks an object whose fields are known.
+// forEachKnownMember is like forEachMember but reports an error for any key
+// that is not in known.
 func (p *parser) forEachKnownMember(n *yaml.Node, at string, known []string, each func(key string, v *yaml.Node)) bool {
 	return p.forEachMember(n, at, func(key string, v *yaml.Node) {
 		if slices.Contains(known, key) {
@@ -202,7 +211,8 @@ func (p *parser) forEachKnownMember(n *yaml.Node, at string, known []string, eac
 	})
 }
 
-// splitBy reads the policy of an expectation; rule is -1 for any.
+// parseExpectedPolicy parses the "by" field of a case into a policy name and a
+// rule index. The index is -1 if any rule is acceptable.
 func parseExpectedPolicy(by string) (policy string, rule int, ok bool) {
 	if by == "none" {
 		return by, -1, true

@@ -10,8 +10,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/policytest"
 )
 
-// Each fixture begins with prose. Section `policies` is the input, `cases` the table; `result` and, where the file has it,
-// `junit` are the expected output.
+// TestRunFixtures runs the fixtures in testdata. Each has a description, the
+// manifests in the section "policies" and the table in "cases". The expected
+// output is in "result" and, optionally, "junit".
 func TestRunFixtures(t *testing.T) {
 	fixture.Run(t, "testdata/*.txt", func(t *testing.T, text string) string {
 		prose, sections := fixture.Parse(text)

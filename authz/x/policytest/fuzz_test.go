@@ -6,7 +6,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/policytest"
 )
 
-// Whatever stands in a file, reading it ends with cases or with errors that name the file.
+// FuzzParse verifies that Parse returns either cases or an error for any input.
 func FuzzParse(f *testing.F) {
 	for _, s := range []string{
 		"cases: [{name: a, from: [x/y], to: GET /, expect: allow}]",

@@ -14,33 +14,43 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// Parse reads a table of cases.
+// Parse parses a YAML table of test cases. The name file is used in messages.
 //
-// The document has cases, and optionally defaults and clients.
+// The document has the key cases, and optionally defaults and clients. A case
+// has the following keys:
 //
-// A case has a name; from, one client or a list of them (the name of an entry in clients, an identity, or an object of fields);
-// to, one operation or a list of them ("GET /path", "TCP", or an object of fields); expect, which is allow, deny or ask; and by,
-// the policy that has to decide: namespace/name, with a rule as in namespace/name[0], or none when no policy may match. Every
-// client is tried with every operation. In place of from, expect may be an object: for each client one verdict, or a list
-// with one for each operation.
+//   - name is the name of the case.
+//   - from is one client or a list of clients. A client is the name of an entry
+//     in clients, an identity, or an object of request fields.
+//   - to is one operation or a list of operations. An operation is "GET /path",
+//     "TCP", or an object of request fields.
+//   - expect is allow, deny or ask.
+//   - by is the policy that must decide, as namespace/name or, with a rule,
+//     namespace/name[0]. The value none means that no policy may match.
 //
-// The fields of a request may stand in defaults, in a case, in an entry of from and in an entry of to; the later of these goes
-// before the earlier.
+// Every client is tried with every operation. Instead of using from, a case can
+// make expect an object that maps each client to one decision, or to a list
+// with one decision per operation.
 //
-//	for            the target: Service/<namespace>/<name>, or ServiceEntry or Gateway (not in from and to)
-//	source         the client's identity, spiffe:// optional
-//	sourceIp       its address
-//	remoteIp       its address as trusted forwarding headers tell it
-//	jwt            the claims of its verified token, an object
+// Request fields can appear in defaults, in a case, in an entry of from and in
+// an entry of to. Each of these overrides the ones before it. The request
+// fields are:
+//
+//	for            the target: Service/<namespace>/<name>, or a ServiceEntry
+//	               or Gateway (not allowed in from and to)
+//	source         the client's identity; spiffe:// is optional
+//	sourceIp       the client's address
+//	remoteIp       the client's address from trusted forwarding headers
+//	jwt            the claims of the client's verified token, as an object
 //	method, path, host, scheme
-//	headers        an object; a list of values sends the header several times
-//	port           that the client dials
-//	destinationIp  that the client dials
-//	sni            of its TLS hello
+//	headers        an object; a list of values repeats the header
+//	port           the port that the client dials
+//	destinationIp  the address that the client dials
+//	sni            the server name in the TLS ClientHello
 //	tcp            true for a connection that is not HTTP
-//	metadata       dynamic metadata: an object by filter
+//	metadata       dynamic metadata, as an object keyed by filter name
 //
-// The error is [Errors].
+// If Parse returns an error, it has type [Errors].
 func Parse(file string, data []byte) ([]Case, error) {
 	p := &parser{file: file}
 	data, err := manifest.DecodeText(data)
@@ -70,7 +80,7 @@ func Parse(file string, data []byte) ([]Case, error) {
 	return cases, nil
 }
 
-// Error is one thing that is wrong with a table.
+// An Error describes one problem in a table of test cases.
 type Error struct {
 	File    string
 	Line    int
@@ -89,10 +99,11 @@ func (e *Error) Error() string {
 	return s + ": " + e.Problem
 }
 
-// Errors is everything that is wrong with a table. It has at least one element.
+// Errors lists all problems in a table of test cases. It has at least one
+// element.
 type Errors []*Error
 
-// Error has a line for each.
+// Error returns the messages of all errors, one per line.
 func (e Errors) Error() string {
 	lines := make([]string, len(e))
 	for i, one := range e {
@@ -109,7 +120,8 @@ type parser struct {
 	mergeCount int
 }
 
-// client is an entry of from, with the name that it has in reports.
+// A tableEntry is a client or an operation of a case, together with the name
+// that it has in reports.
 type tableEntry struct {
 	name   string
 	fields fieldSetters
@@ -119,7 +131,7 @@ func (p *parser) fail(n *yaml.Node, field, format string, args ...any) {
 	p.errors = append(p.errors, &Error{p.file, n.Line, field, fmt.Sprintf(format, args...)})
 }
 
-// table reads the document.
+// parseTable parses the top-level object of the document.
 func (p *parser) parseTable(n *yaml.Node) []Case {
 	p.clients = map[string]tableEntry{}
 	var cases *yaml.Node
@@ -146,7 +158,8 @@ func (p *parser) parseTable(n *yaml.Node) []Case {
 	return out
 }
 
-// testCase reads one entry of cases and multiplies it out.
+// parseCase parses one entry of cases and expands it into one Case for each
+// combination of client and operation.
 func (p *parser) parseCase(n *yaml.Node, at string) []Case {
 	c := Case{File: p.file, Line: n.Line}
 	var own fieldSetters
@@ -218,7 +231,9 @@ func joinNonEmpty(parts ...string) string {
 	return strings.Join(slices.DeleteFunc(parts, func(s string) bool { return s == "" }), ", ")
 }
 
-// verdicts reads expect, as a verdict for each client and operation. An object names the clients itself.
+// parseDecisionMatrix parses the expect field n into the expected decision for
+// each client and operation. If n is an object, its keys name the clients and
+// replace *clients.
 func (p *parser) parseDecisionMatrix(
 	n *yaml.Node, at string, clients *[]tableEntry, operations int, hasFrom bool,
 ) [][]Decision {
@@ -275,7 +290,8 @@ func (p *parser) parseDecision(n *yaml.Node, at string) (Decision, bool) {
 	return v, ok
 }
 
-// listOf reads one entry or a list of them; nothing is one entry without fields.
+// parseEntries parses n, which is a single entry or a list of entries, using
+// read. If n is nil, it returns one entry without fields.
 func (p *parser) parseEntries(n *yaml.Node, at string, read func(*yaml.Node, string) tableEntry) []tableEntry {
 	switch {
 	case n == nil:
@@ -292,7 +308,8 @@ func (p *parser) parseEntries(n *yaml.Node, at string, read func(*yaml.Node, str
 	return out
 }
 
-// resolved follows an alias.
+// resolveAlias returns the node that n refers to if n is a YAML alias, and n
+// otherwise.
 func resolveAlias(n *yaml.Node) *yaml.Node {
 	if n.Kind == yaml.AliasNode {
 		return n.Alias
@@ -300,7 +317,7 @@ func resolveAlias(n *yaml.Node) *yaml.Node {
 	return n
 }
 
-// client reads an entry of from.
+// parseClient parses an entry of from.
 func (p *parser) parseClient(n *yaml.Node, at string) tableEntry {
 	if n.Kind != yaml.ScalarNode {
 		f := p.parseClientFields(n, at)
@@ -331,7 +348,7 @@ func (p *parser) parseClientFields(n *yaml.Node, at string) fieldSetters {
 	return f
 }
 
-// operation reads an entry of to.
+// parseOperation parses an entry of to.
 func (p *parser) parseOperation(n *yaml.Node, at string) tableEntry {
 	var f fieldSetters
 	if n.Kind != yaml.ScalarNode {
@@ -353,7 +370,8 @@ func (p *parser) parseOperation(n *yaml.Node, at string) tableEntry {
 	return tableEntry{n.Value, f}
 }
 
-// fields are what an object sets in a case, in order.
+// fieldSetters holds the functions that apply the request fields of an object
+// to a Case, in order.
 type fieldSetters struct{ setters []func(*Case) }
 
 func (f *fieldSetters) add(set func(*Case)) { f.setters = append(f.setters, set) }
@@ -364,7 +382,8 @@ func (f *fieldSetters) apply(c *Case) {
 	}
 }
 
-// name describes an entry by what it sets.
+// describe returns a name for an entry, built from the request fields that it
+// sets.
 func (f *fieldSetters) describe() string {
 	var c Case
 	f.apply(&c)

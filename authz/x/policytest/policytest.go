@@ -1,4 +1,5 @@
-// Package policytest runs tables of cases against policies: who asks for what, and what is to come of it.
+// Package policytest runs tables of test cases against policies. Each case
+// describes a client, a request and the expected decision.
 //
 //	defaults: {for: Service/shop/cart, host: cart}
 //	clients:
@@ -10,15 +11,16 @@
 //	  expect: allow
 //	  by: shop/readers
 //	- name: the rest of the table
-//	  to:            [GET /cart, POST /cart]
+//	  to: [GET /cart, POST /cart]
 //	  expect:
-//	    web:         [allow,     deny]
-//	    nobody:      deny
+//	    web: [allow, deny]
+//	    nobody: deny
 //
-// [Parse] reads a table, [Run] asks, and [Result] tells what went wrong, with the nearest reason, and which rules no case has
-// hit. The fields are explained on [Parse].
+// [Parse] reads a table and documents its format. [Environment.Run] evaluates
+// the cases. The [Result] lists each failure with its most likely reason, and
+// the rules that no case exercises.
 //
-// It is part of the command line's inside, which may change with any release: see docs/reference/compatibility.md.
+// The API of this package may change in any release.
 package policytest
 
 import (
@@ -28,24 +30,30 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// Case is one request with what is expected of it.
+// A Case is one request together with its expected decision.
 type Case struct {
-	Name string // with the client and the operation, if the table has several under one name
+	// Name is the name from the table. If the table entry expands to several
+	// cases, the client and operation are appended.
+	Name string
 	File string
 	Line int
-	// For is the target, such as Service/shop/cart; "" for the one that the caller chooses.
+	// For is the target, such as Service/shop/cart. If it is empty,
+	// [Environment.TargetOptions] selects the target.
 	For    string
 	Query  query.Query
 	Expect Expectation
 }
 
-// Where is the case's place, for an editor.
+// Location returns the position of the case as file:line.
 func (c *Case) Location() string { return fmt.Sprintf("%s:%d", c.File, c.Line) }
 
-// Expectation is a verdict, and optionally who gives it.
+// An Expectation is the expected decision for a request and, optionally, the
+// policy that must make it.
 type Expectation struct {
 	Decision Decision
-	// By is <namespace>/<name> of a policy, optionally with a rule in brackets; "none" for no policy; "" for any.
+	// DecidedBy is the <namespace>/<name> of the deciding policy, optionally
+	// followed by a rule index in brackets. It is "none" if no policy may
+	// match, and empty if any policy may decide.
 	DecidedBy string
 }
 
@@ -56,14 +64,16 @@ func (e Expectation) String() string {
 	return string(e.Decision) + " by " + e.DecidedBy
 }
 
-// Verdict is what becomes of a request.
+// A Decision is the outcome of evaluating a request.
 type Decision string
 
-// The verdicts.
+// The possible decisions.
 const (
-	Allowed   Decision = "ALLOWED"
-	Denied    Decision = "DENIED"
-	Delegated Decision = "ASKED" // it passes if an extension provider (action CUSTOM) agrees
+	Allowed Decision = "ALLOWED"
+	Denied  Decision = "DENIED"
+	// Delegated means that the request passes if an extension provider (action
+	// CUSTOM) allows it.
+	Delegated Decision = "ASKED"
 )
 
 func decisionFromString(s string) (Decision, bool) {

@@ -12,28 +12,32 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 )
 
-// Result is what came out of a run.
+// A Result holds the outcomes and coverage of a test run.
 type Result struct {
-	// Unread is the skipped input that the outcomes depend on. The caller sets it.
+	// SkippedInput lists the skipped input that the outcomes depend on. The
+	// caller sets it.
 	SkippedInput []manifest.SkippedInput
 	Outcomes     []Outcome
 	Coverage     Coverage
 }
 
-// Outcome is what came out of one case.
+// An Outcome is the result of one test case.
 type Outcome struct {
 	Case Case
-	// Err says why it could not be decided. Then the case has failed.
+	// Err is non-nil if the request could not be evaluated, in which case the
+	// test case has failed.
 	Err error
-	// Got is the verdict, By who decided.
+	// Got is the actual decision, and DecidedBy describes the policy that made
+	// it.
 	Got       Decision
 	DecidedBy string
-	// Why are the reasons of a failure, the nearest first; empty when the case passed.
+	// Reasons explains a failure by the rules that matched or should have
+	// matched. It is empty if the case passed.
 	Reasons []string
 	Passed  bool
 }
 
-// Failed counts the cases that failed.
+// FailedCount returns the number of cases that failed.
 func (r *Result) FailedCount() int {
 	n := 0
 	for _, o := range r.Outcomes {
@@ -44,7 +48,7 @@ func (r *Result) FailedCount() int {
 	return n
 }
 
-// runner is one run of Against.Run.
+// A runner holds the state of one call to [Environment.Run].
 type runner struct {
 	*Environment
 	evaluator proxypath.Evaluator
@@ -60,11 +64,11 @@ func (r *runner) runCase(c Case) (Outcome, error) {
 	}
 	result, err := r.evaluator.Evaluate(options, &c.Query)
 	if wrong := (manifest.Errors)(nil); errors.As(err, &wrong) {
-		return o, err // a mistake in the policies
+		return o, err // the policies are invalid
 	}
 	if err != nil {
 		o.Err = err
-		return o, nil //nolint:nilerr // an outcome of the case, not of the run
+		return o, nil //nolint:nilerr // fails the case, not the run
 	}
 	o.Case.For, o.Case.Query.Port, o.Case.Query.TCP = manifest.ObjectName(result.Destination), result.Port, result.TCP
 	if err := r.recordCoverage(result); err != nil {
@@ -107,7 +111,8 @@ func (r *runner) runCase(c Case) (Outcome, error) {
 	return o, nil
 }
 
-// covered marks what the request hits, at each proxy that it reaches.
+// recordCoverage marks the alternatives that the request hits at each proxy
+// that it reaches.
 func (r *runner) recordCoverage(a *proxypath.Result) error {
 	for _, proxyResult := range a.ProxyResults {
 		for i := range proxyResult {
@@ -121,7 +126,9 @@ func (r *runner) recordCoverage(a *proxypath.Result) error {
 				}
 				r.probes[s.Rules] = probes
 			}
-			if i == 0 { // those behind see the waypoint as the client, so that most of their rules cannot be hit
+			// Later proxies see the waypoint as the client, so most of their
+			// rules cannot be hit.
+			if i == 0 {
 				for _, a := range probes {
 					*a.policyApplied = true
 				}
@@ -140,7 +147,8 @@ func (r *runner) recordCoverage(a *proxypath.Result) error {
 	return nil
 }
 
-// by says who decided, in the form that Case.by has where a policy did.
+// describeDecider describes how d was reached. If a policy decided, the result
+// has the format of [Expectation.DecidedBy].
 func describeDecider(d authz.Decision, v authz.Verdict) string {
 	switch {
 	case !d.Source.IsZero():
@@ -166,7 +174,8 @@ func matchesExpectedPolicy(want string, d authz.Decision) bool {
 	return policy == d.Source.Namespace+"/"+d.Source.Name && (rule < 0 || rule == d.Source.Rule)
 }
 
-// reasons explain a failure: why what decided matched, or why what was expected to match did not.
+// explainFailure explains why a case failed: why the deciding rule matched, or
+// why the expected rule did not.
 func (r *runner) explainFailure(x authz.ChainExplanation, want Expectation) []string {
 	var out []string
 	policy, rule, _ := parseExpectedPolicy(want.DecidedBy)
@@ -178,7 +187,8 @@ func (r *runner) explainFailure(x authz.ChainExplanation, want Expectation) []st
 			for i, p := range e.Policies {
 				expected := want.DecidedBy != "" && p.Source.Namespace+"/"+p.Source.Name == policy &&
 					(rule < 0 || rule == p.Source.Rule)
-				// Without a name, the nearest ALLOW rule is what was most likely meant to match.
+				// If the case names no policy, the closest ALLOW rule is the
+				// one that was most likely meant to match.
 				nearest := want.DecidedBy == "" && want.Decision == Allowed &&
 					e.Decision.Action == authz.Allow && i == e.Nearest
 				decided := p.Matched && s.Reached && p.Policy == e.Decision.Policy &&

@@ -10,21 +10,28 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// client is how the caller comes in.
+// A clientProfile describes how a client's requests enter the mesh.
 type clientProfile struct {
-	// around says why its requests do not go through waypoints; "" if they do.
+	// bypassReason explains why the client's requests bypass waypoints. It is
+	// empty if they do not.
 	bypassReason string
-	// outside says that its pods are not in the mesh, so that its connections have no identity.
+	// outsideMesh is true if the client's pods are not in the mesh, so that
+	// their connections have no identity.
 	outsideMesh bool
-	// sidecar and gateway say that its own proxy, or that it is, an Envoy which routes: what is rewritten there the next proxy sees as rewritten.
+	// hasSidecar and isGateway indicate that an Envoy routes the client's
+	// requests, either as its sidecar or because the client is a gateway. The
+	// next proxy sees the requests after that Envoy's rewrites.
 	hasSidecar, isGateway bool
-	// name is namespace/name of the Gateway that it is; "" for a classic gateway, of which it is not known which routes it has.
+	// gatewayName is the namespace/name of the client's Gateway. It is empty
+	// for a classic gateway, whose routes cannot be identified.
 	gatewayName string
-	// excludedPorts lists the destination ports that bypass its sidecar.
+	// excludedPorts lists the destination ports that bypass the client's
+	// sidecar.
 	excludedPorts string
 }
 
-// kind tells apart clients whose requests go different ways; "" is that of clients of which nothing is known.
+// pathKey returns a key that differs for clients whose requests take different
+// paths. It is "" for a client about which nothing is known.
 func (c clientProfile) pathKey() string {
 	if c == (clientProfile{}) {
 		return ""
@@ -33,7 +40,9 @@ func (c clientProfile) pathKey() string {
 		c.excludedPorts)
 }
 
-// clientOf knows a client by the pods and gateways of the input that have its identity, and the classic gateways also by their names.
+// classifyClient returns the profile of the client with the given identity,
+// based on the pods and gateways in the input that have that identity. It also
+// recognizes classic gateways by the name of their service account.
 func classifyClient(set *manifest.Set, called istio.Object, identity string) clientProfile {
 	parts := strings.Split(strings.TrimPrefix(identity, "spiffe://"), "/")
 	if len(parts) != 5 || parts[1] != "ns" || parts[3] != "sa" {
@@ -89,8 +98,9 @@ func classifyClient(set *manifest.Set, called istio.Object, identity string) cli
 	return clientProfile{}
 }
 
-// Clients are identities of the input whose requests may go other ways than those of a client of which nothing is known: one with a sidecar, those of gateways, and one
-// outside of the mesh.
+// ClientsWithOtherPaths returns identities from the input whose requests may
+// take a different path than those of an unknown client. The result includes
+// the gateways, one client with a sidecar, and one client outside the mesh.
 func ClientsWithOtherPaths(set *manifest.Set) []string {
 	var out []string
 	known := map[string]bool{}
@@ -114,7 +124,8 @@ func ClientsWithOtherPaths(set *manifest.Set) []string {
 			add(fmt.Sprint(w.Mode), w.Namespace, w.ServiceAccount)
 		}
 	}
-	if set.HasGatewayRoutes() { // the classic gateway is installed with Istio, and seldom in the input
+	// The classic gateway is installed with Istio and is rarely in the input.
+	if set.HasGatewayRoutes() {
 		add("gateway", set.RootNamespace(), "istio-ingressgateway-service-account")
 	}
 	return out

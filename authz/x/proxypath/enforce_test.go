@@ -10,8 +10,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil/meshgen"
 )
 
-// Package istio says of a policy who enforces it, and this package of a request which proxies it meets. They speak of one mesh: a proxy that decides about what is
-// sent to a workload or a Service is among those that enforce the policies it decides by, and no policy has an enforcer that asks nobody.
+// TestPathsAgreeWithIstioEnforcers cross-checks this package, which finds the
+// proxies on a request's path, against package istio, which finds the enforcers
+// of a policy. For random meshes, a proxy on the path to a workload or Service
+// must evaluate a policy if and only if package istio lists it as an enforcer
+// of that policy.
 func TestPathsAgreeWithIstioEnforcers(t *testing.T) {
 	counts := map[istio.Enforcer]int{}
 	for seed := range uint64(1200) {
@@ -26,7 +29,7 @@ func TestPathsAgreeWithIstioEnforcers(t *testing.T) {
 		for i := range set.Policies {
 			p := &set.Policies[i].Policy
 			if dry, _ := strconv.ParseBool(p.Annotations[istio.DryRun]); dry || p.Spec.GetAction().String() == "AUDIT" {
-				continue // a ztunnel does not get them
+				continue // ztunnel does not receive these
 			}
 			by := enforcementOf(p).By
 			for k := range set.Mesh.Workloads {
@@ -72,11 +75,11 @@ func TestPathsAgreeWithIstioEnforcers(t *testing.T) {
 						return x.Enforcer == istio.ByWaypoint && x.Target.IsTargetedBy(p.Namespace, p.Spec)
 					})
 				})
-				led := false // through a waypoint, and so under what is for all of it
+				led := false // subject to policies for the whole waypoint
 				if s.Waypoint != nil {
 					g := set.Gateway(s.Waypoint.Namespace, s.Waypoint.Name)
 					if g == nil {
-						continue // it is taken to be there
+						continue // the Gateway is assumed to exist
 					}
 					led = g.For != "workload"
 				}

@@ -13,18 +13,23 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// Judge says of requests which proxies they meet, as whom, and what each of these decides. It keeps what it has found and compiled for the next request,
-// so that it is for one goroutine. Its fields are not changed after the first question.
+// An Evaluator determines which proxies a request passes through, how each of
+// them sees the request, and the decision of each. It caches paths and compiled
+// rules, so it must not be used by several goroutines concurrently. Its fields
+// must not be modified after the first method call.
 type Evaluator struct {
 	Set         *manifest.Set
 	PathOptions pathnorm.Options
-	// Change gives the policies that a proxy decides by, made of those that it has; nil leaves them.
+	// TransformPolicies, if non-nil, is called with the policies of a proxy and
+	// returns the policies to evaluate instead.
 	TransformPolicies func(*Proxy, []istio.Policy) []istio.Policy
-	// NoTokens leaves out what RequestAuthentications demand.
+	// SkipAuthentication makes the evaluator ignore the requirements of
+	// RequestAuthentications.
 	SkipAuthentication bool
-	// Admit, if set, replaces the built-in token handling. It is called once for each
-	// proxy, in order, and may set the claims of the request as that proxy sees it.
-	// It returns the reason if the request is rejected before policies are evaluated.
+	// Authenticate, if non-nil, replaces the built-in token handling. It is
+	// called once for each proxy, in order, and may set the claims of the
+	// request as that proxy sees it. It returns a non-empty reason if the
+	// request is rejected before policies are evaluated.
 	Authenticate func(p *Proxy, seen *query.Query) (rejection string, err error)
 
 	plans          map[planKey]*Plan
@@ -45,47 +50,61 @@ type clientKey struct {
 	client      string
 }
 
-// most bounds what is kept for the next request. Logs name more Services and clients than fit into memory.
+// maxCacheEntries limits the size of each of an Evaluator's caches. Logs can
+// name more Services and clients than fit in memory.
 const maxCacheEntries = 10_000
 
-// Rules are what a proxy decides by.
+// ProxyRules holds the compiled authorization policies and the JWT rules that a
+// proxy enforces.
 type ProxyRules struct {
 	Chain    authz.Chain
 	JWTRules []jwtsim.Rule
 }
 
-// Answer is what becomes of a request.
+// A Result holds the outcome of a request on each of its possible paths.
 type Result struct {
 	*Plan
-	// Said is what the proxies of each of the plan's ways say.
+	// ProxyResults holds the result of each proxy on each of the plan's paths,
+	// indexed by path and then by proxy.
 	ProxyResults [][]ProxyResult
 }
 
-// Said is what a proxy says. Also those after a refusal are asked, which the request does not reach.
+// A ProxyResult is the outcome of a request at one proxy. Proxies after a
+// denial are evaluated too, although the request does not reach them.
 type ProxyResult struct {
 	*Proxy
 	Rules *ProxyRules
-	// Request is the request as the proxy sees it; nil where it is Refused.
+	// Request is the request as the proxy sees it. It is nil if RejectReason is
+	// set.
 	Request *authz.Request
-	// Refused says why it is refused before any policy is asked, such as for its token; "" if policies decide.
+	// RejectReason explains why the request is rejected before any policy is
+	// evaluated, for example because of its token. It is empty if policies
+	// decide.
 	RejectReason string
 	Verdict      authz.Verdict
 }
 
-// Decision is what becomes of a request in a word.
+// A Decision is the overall outcome of a request.
 type Decision string
 
-// The decisions.
+// The possible decisions.
 const (
-	Allow    Decision = "ALLOW"
-	Deny     Decision = "DENY"
-	Delegate Decision = "ASK"     // it passes if an extension provider (action CUSTOM) agrees
-	Depends  Decision = "DEPENDS" // on what the input does not tell, or on the pod that it goes to
+	Allow Decision = "ALLOW"
+	Deny  Decision = "DENY"
+	// Delegate means that the request passes if an extension provider (action
+	// CUSTOM) allows it.
+	Delegate Decision = "ASK"
+	// Depends means that the outcome depends on facts that the input does not
+	// show, or on which pod receives the request.
+	Depends Decision = "DEPENDS"
 )
 
-// Ask asks all proxies on all ways that a request may take. Of the options Client, Port and TCP are the request's.
+// Evaluate evaluates q at every proxy on every path that it may take. The
+// client and port in o are replaced by those of q, and o.TCP is set if q.TCP
+// is.
 //
-// An error is one of the policies, or says that it is not clear what is called.
+// It returns an error if the policies are invalid or if the destination cannot
+// be determined.
 func (j *Evaluator) Evaluate(o Options, q *query.Query) (*Result, error) {
 	o.Client, o.Port, o.TCP = q.Source, q.Port, o.TCP || q.TCP
 	plan, err := j.Plan(o)
@@ -125,13 +144,13 @@ func (j *Evaluator) evaluateAt(p *Proxy, q *query.Query) (ProxyResult, error) {
 	request, err := seen.Request(j.PathOptions)
 	if err != nil {
 		out.RejectReason = err.Error()
-		return out, nil //nolint:nilerr // it is the answer
+		return out, nil //nolint:nilerr // a rejection is a result, not an error
 	}
 	out.Request, out.Verdict = request, out.Rules.Chain.Decide(request)
 	return out, nil
 }
 
-// Plan is Find for one question after another.
+// Plan is like [Find] but caches its results for later calls.
 func (j *Evaluator) Plan(o Options) (*Plan, error) {
 	client := o.Client
 	o.Client = ""
@@ -148,7 +167,8 @@ func (j *Evaluator) Plan(o Options) (*Plan, error) {
 		kind = classifyClient(j.Set, plan.Destination, client).pathKey()
 		j.clientPathKeys[key] = kind
 	}
-	if kind == "" { // nothing is known of it: it is as any other
+	// An unknown client takes the default path.
+	if kind == "" {
 		return plan, nil
 	}
 	o.Client = client
@@ -171,7 +191,7 @@ func (j *Evaluator) cachedPlan(key planKey, o Options) (*Plan, error) {
 	return plan, nil
 }
 
-// Rules are those of a proxy.
+// RulesFor returns the compiled rules that p enforces.
 func (j *Evaluator) RulesFor(p *Proxy) (*ProxyRules, error) {
 	if r := j.rulesByProxy[p]; r != nil {
 		return r, nil
@@ -203,18 +223,22 @@ func (j *Evaluator) RulesFor(p *Proxy) (*ProxyRules, error) {
 	return out, nil
 }
 
-// key is the same for proxies that decide by the same rules, and that know the same of a request.
+// rulesKey returns a key that is equal for proxies that enforce the same rules
+// and can see the same request attributes.
 func (p *Proxy) rulesKey() string {
 	t := &p.Target
 	key := fmt.Sprint(p.Enforcer, " ", t.Object, t.Gateway, t.TCP, p.Port != 0, p.WaypointIdentity != "", p.NoIdentity)
 	if w := t.Workload; w != nil {
-		key += fmt.Sprint(" ", w.Namespace, w.Mode, w.Labels) // labels are printed in their order
+		key += fmt.Sprint(" ", w.Namespace, w.Mode, w.Labels) // fmt prints maps in key order
 	}
 	return key
 }
 
-// Decider is the proxy that gives the verdict of a way: the first that refuses, else the first that hands the request to an extension provider, else the
-// first with a policy that matches, else the first with any.
+// DecidingProxy returns the result of the proxy that determines the decision on
+// a path. In order of preference, this is the first proxy that denies or
+// rejects the request, that delegates it to an extension provider, that has a
+// matching policy, or that has any policy. Otherwise it is the first proxy, or
+// nil if results is empty.
 func DecidingProxy(results []ProxyResult) *ProxyResult {
 	for _, qualifies := range []func(*ProxyResult) bool{
 		func(s *ProxyResult) bool { return !s.isAllowed() },
@@ -234,7 +258,7 @@ func DecidingProxy(results []ProxyResult) *ProxyResult {
 
 func (s *ProxyResult) isAllowed() bool { return s.RejectReason == "" && s.Verdict.Allowed }
 
-// Decision is what becomes of the request at this proxy.
+// Decision returns the decision of this proxy alone.
 func (s *ProxyResult) Decision() Decision {
 	switch {
 	case !s.isAllowed():
@@ -245,7 +269,10 @@ func (s *ProxyResult) Decision() Decision {
 	return Allow
 }
 
-// Decision is that of all ways, with the proxy that gives it on the first of them on which any has a policy. The proxy is nil where nobody enforces anything.
+// Decision returns the decision that all paths agree on, or [Depends] if they
+// differ. It also returns the deciding proxy of the first path that has any
+// policy. The proxy is nil if no proxy enforces anything or if the decision is
+// Depends.
 func (a *Result) Decision() (Decision, *ProxyResult) {
 	out, by := Decision(""), (*ProxyResult)(nil)
 	for _, results := range a.ProxyResults {
@@ -264,7 +291,8 @@ func (a *Result) Decision() (Decision, *ProxyResult) {
 	return out, by
 }
 
-// Why says on what it depends, for [Depends].
+// DescribeOutcomes explains a [Depends] decision by listing the decision on
+// each path together with the path's condition.
 func (a *Result) DescribeOutcomes() string {
 	var parts []string
 	for i, results := range a.ProxyResults {

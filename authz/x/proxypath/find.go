@@ -10,17 +10,21 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// finder is one run of Find.
+// A pathFinder holds the state of one call to [Find].
 type pathFinder struct {
 	Options
 	set    *manifest.Set
 	plan   *Plan
 	client clientProfile
-	// guessed is the note that the waypoint's name is not known, which matters where its identity is seen.
+	// assumedWaypointNote is a pending note that the waypoint's name was
+	// guessed. It is added to the plan only if a later proxy checks the
+	// waypoint's identity.
 	assumedWaypointNote string
 }
 
-// Find finds the ways. The error says what to choose from, or which name is near.
+// Find returns the paths that a request can take from the client to the
+// destination that o describes. If the destination is ambiguous or unknown, the
+// error lists the options or suggests a similar name.
 func Find(set *manifest.Set, o Options) (*Plan, error) {
 	f := &pathFinder{Options: o, set: set, plan: &Plan{Port: o.Port}}
 	var err error
@@ -58,7 +62,8 @@ func Find(set *manifest.Set, o Options) (*Plan, error) {
 	return f.plan, nil
 }
 
-// firstKind is what the first proxy is, for a sentence.
+// firstProxyKind returns the kind of the plan's first proxy, such as
+// "waypoint", for use in a message.
 func (p *Plan) firstProxyKind() string {
 	for _, w := range p.Paths {
 		if len(w.Proxies) > 0 {
@@ -72,7 +77,8 @@ func (f *pathFinder) addNote(format string, args ...any) {
 	f.plan.Notes = append(f.plan.Notes, fmt.Sprintf(format, args...))
 }
 
-// target is for the rules of a proxy of this mesh.
+// newTarget returns a target for o with the mesh-wide settings needed to
+// compile a proxy's rules.
 func (f *pathFinder) newTarget(o istio.Object) manifest.Target {
 	t := manifest.Target{
 		Object: o, Target: istio.Target{
@@ -85,7 +91,8 @@ func (f *pathFinder) newTarget(o istio.Object) manifest.Target {
 	return t
 }
 
-// add keeps a way, with the extension providers that its proxies ask.
+// addPath adds w to the plan, after setting the extension providers of its
+// proxies.
 func (f *pathFinder) addPath(w Path) {
 	for i := range w.Proxies {
 		p := &w.Proxies[i]
@@ -98,7 +105,9 @@ func (f *pathFinder) addPath(w Path) {
 	f.plan.Paths = append(f.plan.Paths, w)
 }
 
-// gateway is for what enters the mesh there, or for all that goes through a waypoint.
+// findGatewayPaths adds the paths for a Gateway destination. They represent the
+// traffic that enters the mesh through an ingress gateway, or all traffic
+// through a waypoint.
 func (f *pathFinder) findGatewayPaths() {
 	o := f.plan.Destination
 	p := Proxy{Enforcer: istio.ByWaypoint, Object: o, Port: f.plan.Port, Target: f.gatewayTarget(o, false)}
@@ -106,7 +115,8 @@ func (f *pathFinder) findGatewayPaths() {
 		p.Enforcer, p.Target = istio.ByGateway, f.gatewayTarget(o, true)
 	} else if g == nil && o.Name != placeholderName && !strings.Contains(o.Name, "waypoint") && !f.isUsedAsWaypoint(o) {
 		// Policies without targetRefs apply to an ingress gateway but not to a
-		// waypoint, so the missing class matters if there are any.
+		// waypoint. If there are such policies, the Gateway's unknown class
+		// matters.
 		ingress := Proxy{Enforcer: istio.ByGateway, Object: o, Port: f.plan.Port, Target: f.gatewayTarget(o, true)}
 		if slices.ContainsFunc(f.set.PoliciesFor(&ingress.Target.Target), func(p istio.Policy) bool {
 			return len(manifest.TargetRefs(&p)) == 0 && ingress.Target.IsTargetedBy(p.Namespace, p.Spec)
@@ -119,7 +129,9 @@ func (f *pathFinder) findGatewayPaths() {
 	f.addPath(Path{Proxies: []Proxy{p}})
 }
 
-// atGateway is for the rules of a waypoint, or of an ingress or egress gateway, at whose pods policies by selector hold as well.
+// gatewayTarget returns the target for compiling the rules of the Gateway o. If
+// selects is true, o is an ingress or egress gateway, to whose pods policies
+// with a selector also apply.
 func (f *pathFinder) gatewayTarget(o istio.Object, selects bool) manifest.Target {
 	t := f.newTarget(o)
 	t.Gateway = istio.Object{Namespace: o.Namespace, Name: o.Name}
@@ -137,7 +149,8 @@ func (f *pathFinder) gatewayTarget(o istio.Object, selects bool) manifest.Target
 	return t
 }
 
-// service is for a Service or ServiceEntry: through its waypoint, if it has one, and to its pods.
+// findServicePaths adds the paths to a Service or ServiceEntry: through its
+// waypoint, if it has one, and then to its pods.
 func (f *pathFinder) findServicePaths() error {
 	if s := f.set.Service(f.plan.Destination); s != nil && s.Headless && len(s.Selector) > 0 && f.Waypoint == "" {
 		cases := f.servicePods()
@@ -166,7 +179,8 @@ func (f *pathFinder) findServicePaths() error {
 	return nil
 }
 
-// waypoint that the Service's traffic is led through; nil if there is none.
+// serviceWaypoint returns the waypoint that handles the Service's traffic, or
+// nil if there is none.
 func (f *pathFinder) serviceWaypoint() (*Proxy, error) {
 	o := f.plan.Destination
 	svc := f.set.Service(o)
@@ -192,12 +206,14 @@ func (f *pathFinder) serviceWaypoint() (*Proxy, error) {
 		return nil, err
 	}
 	if (err != nil || t.Gateway.Name == "") && !named && !forAll {
-		return nil, nil //nolint:nilerr // nothing depends on which waypoint it is
+		return nil, nil //nolint:nilerr // no policy depends on the waypoint
 	}
 	f.plan.Notes = append(f.plan.Notes, t.Notes...)
 	t.TCP = f.TCP
 	switch {
-	case t.Gateway.Name == "" && !named: // whichever waypoint it is, the policies for all of them hold there
+	case t.Gateway.Name == "" && !named:
+		// Policies for the GatewayClass apply to any waypoint, so its name does
+		// not matter.
 		f.addNote("assuming that %s uses a waypoint, because a policy targets all waypoints and the input "+
 			"does not show "+
 			"whether it has one", manifest.ObjectName(o))
@@ -215,7 +231,8 @@ func (f *pathFinder) serviceWaypoint() (*Proxy, error) {
 	}, nil
 }
 
-// forAllWaypoints tells whether a policy names the class of waypoints.
+// hasGatewayClassPolicy reports whether a policy targets the waypoint
+// GatewayClass, and therefore all waypoints.
 func (f *pathFinder) hasGatewayClassPolicy() bool {
 	return f.set.IsReferenced(istio.Object{
 		Group: gatewayGroup, Kind: "GatewayClass", Namespace: f.set.RootNamespace(), Name: istio.WaypointClass,
@@ -224,7 +241,8 @@ func (f *pathFinder) hasGatewayClassPolicy() bool {
 
 const gatewayGroup = "gateway.networking.k8s.io"
 
-// noWaypoint tells why a Service's traffic goes through none; "" if it does, or if that is open.
+// noWaypointReason returns the reason why traffic to s does not pass through a
+// waypoint. It returns "" if the traffic does, or if that is unknown.
 func (f *pathFinder) noWaypointReason(s *istio.Service) string {
 	if s.Waypoint == nil {
 		if s.WaypointUnknown {
@@ -244,7 +262,9 @@ func (f *pathFinder) noWaypointReason(s *istio.Service) string {
 	return ""
 }
 
-// routes are those that change what the next proxy sees: of the client's own proxy, or of the waypoint before.
+// rewritingRoutes returns the routes that rewrite a request before the next
+// proxy sees it, with one list per preceding proxy. That proxy is the client's
+// sidecar or gateway or, if behindWaypoint is true, the waypoint.
 func (f *pathFinder) rewritingRoutes(behindWaypoint bool) [][]*manifest.Route {
 	var ofGateway, ofMesh []*manifest.Route
 	for _, r := range f.set.Routes(f.plan.Destination) {

@@ -8,15 +8,19 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// Loss is a policy that is enforced for an object in one state of a mesh, and that nobody enforces for it in the next.
+// An EnforcementLoss describes a policy that is enforced for an object in one
+// state of the mesh but by no proxy in the next state.
 type EnforcementLoss struct {
-	// Policy is an AuthorizationPolicy or a RequestAuthentication.
+	// Policy identifies the AuthorizationPolicy or RequestAuthentication.
 	Policy istio.Object
-	// For is the Service or ServiceEntry whose requests it no longer sees; the zero value if nobody enforces it for anything.
+	// Target is the Service or ServiceEntry whose requests the policy no longer
+	// applies to. It is the zero value if the policy is no longer enforced for
+	// anything.
 	Target istio.Object
 }
 
-// String is such as "AuthorizationPolicy shop/read for Service shop/cart".
+// String returns a description such as "AuthorizationPolicy shop/read for
+// Service shop/cart".
 func (l EnforcementLoss) String() string {
 	text := l.Policy.String()
 	if l.Target.Name != "" {
@@ -25,14 +29,16 @@ func (l EnforcementLoss) String() string {
 	return text
 }
 
-// Lost compares two states of a mesh: which policies does a change of labels, Gateways or policies leave without anybody who enforces them? Both have to
-// be read in full as far as the change goes. What nobody enforced before is not lost.
+// LostEnforcement compares two states of a mesh and returns the policies that a
+// change of labels, Gateways or policies leaves unenforced. Both sets must
+// contain all resources that the change affects. A policy that was not enforced
+// before is not reported.
 func LostEnforcement(before, after *manifest.Set) ([]EnforcementLoss, error) {
 	var out []EnforcementLoss
 	reported := map[istio.Object]bool{}
 	for _, s := range before.Mesh.Services {
 		if after.Service(s.Object) == nil {
-			continue // nobody can ask for it
+			continue // a deleted Service receives no requests
 		}
 		enforcedBefore, err := enforcedPolicies(before, s.Object)
 		if err != nil {
@@ -49,7 +55,8 @@ func LostEnforcement(before, after *manifest.Set) ([]EnforcementLoss, error) {
 			}
 		}
 	}
-	// What holds for workloads by their own address, too, is known by the Gateways.
+	// Check each policy's enforcers too, which covers workloads that are called
+	// by IP address.
 	then, now := before.Mesh, after.Mesh
 	then.Policies, now.Policies = before.IstioPolicies(), after.IstioPolicies()
 	enforcedThen, enforcedNow := then.Enforcements(), now.Enforcements()
@@ -65,7 +72,8 @@ func LostEnforcement(before, after *manifest.Set) ([]EnforcementLoss, error) {
 	return out, nil
 }
 
-// enforcedFor lists the policies that some proxy on the way to a Service enforces.
+// enforcedPolicies returns the policies and RequestAuthentications that some
+// proxy on the path to the Service o enforces.
 func enforcedPolicies(set *manifest.Set, o istio.Object) (out []istio.Object, err error) {
 	plan, err := Find(set, Options{
 		TargetOptions: manifest.TargetOptions{For: manifest.ObjectName(o)}, SkipNameCheck: true,

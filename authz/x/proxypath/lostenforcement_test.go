@@ -55,7 +55,8 @@ metadata: {name: pods, namespace: shop}
 spec: {selector: {matchLabels: {app: cart}}, rules: [{from: [{source: {namespaces: [shop]}}]}]}
 `
 
-// What a change of labels or Gateways does to policies that hold, and to none that does not.
+// TestLostEnforcement verifies that a change of labels or Gateways reports the
+// policies that stop being enforced, but not those that were never enforced.
 func TestLostEnforcement(t *testing.T) {
 	read := func(namespace, cart, traffic string, without ...string) *manifest.Set {
 		t.Helper()

@@ -10,14 +10,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// podsCase is pods that may be the ones behind a Service.
+// A podCandidate describes pods that may be the destination of a request.
 type podCandidate struct {
 	istio.Workload
 	object    istio.Object
-	condition string // what has to be so; "" if it is known to be
+	condition string // "" if the pods are known to exist
 }
 
-// workload is for pods that are called by their own address, or of which the input has no Service.
+// findWorkloadPaths adds the paths to pods that are called by IP address or
+// that have no Service in the input.
 func (f *pathFinder) findWorkloadPaths() {
 	o := f.plan.Destination
 	var cases []podCandidate
@@ -40,7 +41,9 @@ func (f *pathFinder) findWorkloadPaths() {
 	f.addPodPaths(f.workloadWaypoint(&cases[0].Workload), cases)
 }
 
-// workloadWaypoint is the waypoint of what is sent to pods by their own address: one that is for workloads, or for all.
+// workloadWaypoint returns the waypoint that handles traffic sent to the IP
+// addresses of w's pods, as a slice of at most one element. The waypoint must
+// be for workloads or for all traffic.
 func (f *pathFinder) workloadWaypoint(w *istio.Workload) []Proxy {
 	at := w.Waypoint
 	if at == nil || f.client.bypassReason != "" || f.set.IsGateway(w.Namespace, w.Labels) {
@@ -61,7 +64,7 @@ func (f *pathFinder) workloadWaypoint(w *istio.Workload) []Proxy {
 	}
 }
 
-// labelsOf reads a=b,c=d.
+// parseLabels parses labels in the form a=b,c=d.
 func parseLabels(text string) map[string]string {
 	out := map[string]string{}
 	for pair := range strings.SplitSeq(text, ",") {
@@ -72,10 +75,11 @@ func parseLabels(text string) map[string]string {
 	return out
 }
 
-// anyPod stands for the pods of a namespace of which nothing else is known.
+// anyPod is the workload name that represents pods of which only the namespace
+// is known.
 const anyPod = "*"
 
-// labelText is the reverse.
+// formatLabels formats labels as a=b,c=d. It returns anyPod if there are none.
 func formatLabels(labels map[string]string) string {
 	if len(labels) == 0 {
 		return anyPod
@@ -87,7 +91,9 @@ func formatLabels(labels map[string]string) string {
 	return strings.Join(out, ",")
 }
 
-// podsOf are the pods behind the Service. Of pods that the input does not have the labels are known that the Service selects; policies may select by others.
+// servicePods returns the candidate pods of the destination Service. If the
+// input has no matching workload, only the labels of the Service's selector are
+// known, so it adds variants with the other labels that policies select.
 func (f *pathFinder) servicePods() []podCandidate {
 	o := f.plan.Destination
 	svc := f.set.Service(o)
@@ -95,7 +101,7 @@ func (f *pathFinder) servicePods() []podCandidate {
 		return f.guessPodsByName()
 	}
 	if len(svc.Selector) == 0 {
-		return nil // it leads out of the mesh, or to addresses
+		return nil // external or manually listed endpoints
 	}
 	var out []podCandidate
 	for _, w := range f.set.WorkloadsWithLabels(o.Namespace, svc.Selector) {
@@ -112,7 +118,9 @@ func (f *pathFinder) servicePods() []podCandidate {
 	}, func(map[string]string) bool { return true })
 }
 
-// podsByName guesses at the pods of a Service that the input does not have: a workload of its name, or pods with a label that has its name.
+// guessPodsByName guesses the pods of a Service that is not in the input. It
+// uses a workload with the Service's name, or else pods that have this name as
+// a label value.
 func (f *pathFinder) guessPodsByName() []podCandidate {
 	o := f.plan.Destination
 	for _, w := range f.set.Workloads(o.Namespace) {
@@ -132,7 +140,9 @@ func (f *pathFinder) guessPodsByName() []podCandidate {
 	})
 }
 
-// withMore adds to pods those that have the labels besides which some policy selects, if they may.
+// withLabelVariants returns one, followed by a variant for each policy selector
+// that the pods could also match if they had more labels. The function may
+// reports whether the pods can have the labels of a selector.
 func (f *pathFinder) withLabelVariants(one podCandidate, may func(labels map[string]string) bool) []podCandidate {
 	out := []podCandidate{one}
 	for _, p := range f.set.SelectorPolicies(one.Namespace) {
@@ -175,7 +185,9 @@ func labelsConflict(labels, selector map[string]string) bool {
 	return false
 }
 
-// pods adds the ways to pods, after the proxies that come before. Pods for which the same policies are in force share one.
+// addPodPaths adds a path to each of the candidate pods in cases, each starting
+// with the proxies in before. Pods that are subject to the same policies share
+// one path.
 func (f *pathFinder) addPodPaths(before []Proxy, cases []podCandidate) {
 	type group struct {
 		path Path
@@ -238,11 +250,12 @@ func joinConditions(a, b string) string {
 	return a + ", and " + b
 }
 
-// modes in which pods may take part in the mesh. Those that a waypoint leads to are taken to be in ambient mode.
+// possibleModes returns the data plane modes that the pods c may have. Pods
+// behind a waypoint are assumed to be in ambient mode if their mode is unknown.
 func (f *pathFinder) possibleModes(c *podCandidate, behindWaypoint bool) []istio.Mode {
 	switch {
 	case f.set.IsGateway(c.Namespace, c.Labels):
-		return []istio.Mode{istio.HasSidecar} // it is an Envoy, too
+		return []istio.Mode{istio.HasSidecar} // a gateway is an Envoy too
 	case c.Mode != istio.ModeUnknown:
 		return []istio.Mode{c.Mode}
 	case f.DefaultPodMode == istio.Ambient || f.DefaultPodMode == istio.HasSidecar:
@@ -253,7 +266,8 @@ func (f *pathFinder) possibleModes(c *podCandidate, behindWaypoint bool) []istio
 	return []istio.Mode{istio.HasSidecar, istio.Ambient}
 }
 
-// Identity is that of a waypoint, as the pods behind it see it.
+// WaypointIdentity returns the identity of waypoint as the pods behind it see
+// it.
 func WaypointIdentity(set *manifest.Set, waypoint *Proxy) string {
 	account := waypoint.Object.Name
 	if g := set.Gateway(waypoint.Object.Namespace, waypoint.Object.Name); g != nil && g.ServiceAccount != "" {
@@ -262,7 +276,9 @@ func WaypointIdentity(set *manifest.Set, waypoint *Proxy) string {
 	return fmt.Sprintf("%s/ns/%s/sa/%s", waypoint.Target.TrustDomains[0], waypoint.Object.Namespace, account)
 }
 
-// podProxy is the pods' own proxy, and which policies are in force there; "" for none.
+// podProxy returns the sidecar, ztunnel or gateway that serves the pods c in
+// the given mode. The result enforced lists the policies that this proxy
+// enforces, and is "" if there are none.
 func (f *pathFinder) podProxy(c *podCandidate, mode istio.Mode, before []Proxy) (p Proxy, enforced string) {
 	if mode == istio.NotInMesh {
 		return p, ""

@@ -7,11 +7,16 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// elsewhere stands for a namespace, or a Gateway, of which the input has nothing.
+// placeholderName represents an arbitrary namespace or Gateway that is not in
+// the input.
 const placeholderName = "*"
 
-// Holds are the targets at which a policy, or a RequestAuthentication, holds whatever else the mesh has: the objects that it names, each with the waypoint that the
-// input gives it, or a pod that has the labels of its selector and no others. What holds at all of them holds wherever it does.
+// MinimalTargets returns the targets to which a policy or RequestAuthentication
+// with the given namespace and spec applies, regardless of the rest of the
+// mesh. They are the objects in its targetRefs, each with the waypoint that the
+// input assigns to it, or a pod that has exactly the labels of its selector.
+// Another policy that applies to all of these targets applies wherever this one
+// does.
 func MinimalTargets(set *manifest.Set, namespace string, spec manifest.AttachmentSpec) []manifest.Target {
 	f := &pathFinder{set: set, plan: &Plan{}}
 	refs := manifest.TargetRefsIn(namespace, spec)
@@ -46,11 +51,14 @@ func MinimalTargets(set *manifest.Set, namespace string, spec manifest.Attachmen
 	return out
 }
 
-// selecting is Holds without targetRefs: at a ztunnel, or at a sidecar if no ztunnel has it. What a ztunnel has sidecars have as well.
+// minimalSelectorTargets implements [MinimalTargets] for a spec without
+// targetRefs. The target is a pod in ambient mode, or a pod with a sidecar if
+// ztunnel would not enforce the policy. Sidecars enforce every policy that
+// ztunnel does.
 func (f *pathFinder) minimalSelectorTargets(namespace string, spec manifest.AttachmentSpec) []manifest.Target {
 	w := istio.Workload{Namespace: namespace, Labels: spec.GetSelector().GetMatchLabels()}
 	if namespace == f.set.RootNamespace() {
-		w.Namespace = placeholderName // it is for all of the mesh
+		w.Namespace = placeholderName // the policy is mesh-wide
 	}
 	t := f.newTarget(istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: formatLabels(w.Labels)})
 	t.Workload = &w
@@ -60,7 +68,9 @@ func (f *pathFinder) minimalSelectorTargets(namespace string, spec manifest.Atta
 	return []manifest.Target{t}
 }
 
-// Meet tells whether a policy and a RequestAuthentication, or two of either, may hold for one request. What the input does not tell may be so.
+// MayOverlap reports whether two resources, each an AuthorizationPolicy or a
+// RequestAuthentication, may apply to the same request. If the input is
+// inconclusive, it returns true.
 func MayOverlap(
 	set *manifest.Set, namespace string, spec manifest.AttachmentSpec, otherNamespace string,
 	other manifest.AttachmentSpec,
@@ -80,7 +90,8 @@ func MayOverlap(
 		!labelsConflict(spec.GetSelector().GetMatchLabels(), other.GetSelector().GetMatchLabels())
 }
 
-// mayUse tells whether one of some Gateways may be the waypoint of a Service of which the input does not tell it.
+// mayUseGateway reports whether t is a Service with an unknown waypoint and
+// refs includes a Gateway that could be that waypoint.
 func mayUseGateway(set *manifest.Set, t *manifest.Target, refs []istio.Object) bool {
 	if len(t.Objects) == 0 || t.Gateway.Name != "" {
 		return false

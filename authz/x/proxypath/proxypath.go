@@ -1,20 +1,28 @@
-// Package way finds out which proxies a request meets between its client and a service, and what each of them decides by.
+// Package proxypath determines which proxies a request passes through between
+// its client and a service, and which policies each of them enforces.
 //
-//	plan, err := way.Find(set, way.Options{Choice: manifest.Choice{For: "Service/shop/cart"}, Client: "cluster.local/ns/web/sa/front"})
-//	for _, w := range plan.Ways {
-//		for _, proxy := range w.Proxies {
-//			rules, err := istio.Compile(set.PoliciesFor(&proxy.Target), proxy.Target)
+//	plan, err := proxypath.Find(set, proxypath.Options{
+//		TargetOptions: manifest.TargetOptions{For: "Service/shop/cart"},
+//		Client:        "cluster.local/ns/web/sa/front",
+//	})
+//	for _, path := range plan.Paths {
+//		for _, proxy := range path.Proxies {
+//			target := proxy.Target.Target
+//			rules, err := istio.Compile(set.PoliciesFor(&target), target)
 //		}
 //	}
 //
-// A request is allowed if every proxy on its way allows it. With a waypoint these are the waypoint, which sees the client, and then the pod's own proxy,
-// which sees the waypoint. Without one the pod's own proxy sees the client: its sidecar, or the ztunnel of its node, which knows nothing of HTTP.
+// A request is allowed if every proxy on its path allows it. If the service has
+// a waypoint, the path consists of the waypoint, which sees the client, and
+// then the pod's own proxy, which sees the waypoint. Otherwise the pod's own
+// proxy sees the client. That proxy is either a sidecar or the node's ztunnel,
+// which cannot inspect HTTP.
 //
-// What the input does not tell makes several ways of one, each with its condition. Then a question has one answer only if it is the same on all of them.
+// If the input leaves something unspecified, there are several possible paths,
+// each with a condition. A request then has a definite decision only if it is
+// the same on all paths.
 //
-// It is not stable: everything under authz/x may change from one release to the next.
-//
-// It is part of the command line's inside, which may change with any release: see docs/reference/compatibility.md.
+// The API of this package may change in any release.
 package proxypath
 
 import (
@@ -27,71 +35,90 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// Options say from where to where.
+// Options describes the client and the destination of a request.
 type Options struct {
-	// Choice of what is called. For may also name a workload: Deployment/<namespace>/<name>, or Pod/<namespace>/<label>=<value>,….
+	// TargetOptions selects the destination. Here its For field may also name a
+	// workload, as Deployment/<namespace>/<name> or
+	// Pod/<namespace>/<label>=<value>,... with one or more labels.
 	manifest.TargetOptions
-	// Port that the client dials; 0 is the only one of the Service, if it has one.
+	// Port is the port that the client dials. If it is 0 and the Service has
+	// exactly one port, that port is used.
 	Port uint16
-	// Client is its identity, with or without spiffe://; "" for one of which nothing is known but that it is in the mesh.
+	// Client is the client's identity, with or without the spiffe:// prefix. It
+	// is empty for a client that is only known to be in the mesh.
 	Client string
-	// Pods is how pods take part in the mesh where the input does not tell. ModeUnknown makes a way of each possibility; NotInMesh, the zero value, too.
+	// DefaultPodMode is the data plane mode of pods for which the input does
+	// not specify one. ModeUnknown and the zero value, NotInMesh, both produce
+	// one path for each possible mode.
 	DefaultPodMode istio.Mode
-	// Exact says that For is certain, as out of a log: nobody mistyped it, and the input need not have it.
+	// SkipNameCheck indicates that For cannot be misspelled, for example
+	// because it was taken from a log. The destination then does not need to be
+	// in the input.
 	SkipNameCheck bool
 }
 
-// Plan is the answer.
+// A Plan lists the paths that a request can take to its destination.
 type Plan struct {
-	// Object is what is called: a Service, ServiceEntry or Gateway, or of kind Workload.
+	// Destination is the object that the client calls: a Service, ServiceEntry,
+	// Gateway or Workload.
 	Destination istio.Object
-	// Port is the one that was asked for, or the only one.
+	// Port is Options.Port or, if that is 0, the Service's only port.
 	Port uint16
-	// TCP says that the port is not for HTTP, or that this was asked for.
+	// TCP is true if the port is not an HTTP port or if the options specified
+	// TCP.
 	TCP bool
-	// Ways has one element unless the input leaves something open.
+	// Paths has one element, unless the input leaves something unspecified or
+	// the destination's pods differ.
 	Paths []Path
-	// ByPod says that the input leaves nothing open: which way a request takes depends on the pod that it goes to.
+	// VariesByPod is true if the input leaves nothing unspecified, so that the
+	// path of a request depends only on which pod receives it.
 	VariesByPod bool
-	// Strict is true if a PeerAuthentication may require mutual TLS.
+	// MayRequireMTLS is true if a PeerAuthentication may require mutual TLS.
 	MayRequireMTLS bool
-	// Notes say what was assumed.
+	// Notes describes the assumptions that were made to find the paths.
 	Notes []string
 }
 
-// Way is the proxies that decide, in their order; none if nobody enforces any policy.
+// A Path is the sequence of proxies that evaluate a request. It has no proxies
+// if no policy is enforced.
 type Path struct {
-	// When is what has to be so for a request to go this way, such as "its pods have sidecars"; "" if it is known to be so.
+	// Condition describes when a request takes this path, such as "the pods
+	// have sidecars". It is empty if the path is certain.
 	Condition string
 	Proxies   []Proxy
 }
 
-// Proxy is one of them.
+// A Proxy is a waypoint, gateway, sidecar or ztunnel on a [Path].
 type Proxy struct {
 	Enforcer istio.Enforcer
-	// At is the Gateway, or the workload whose sidecar or ztunnel it is.
+	// Object is the Gateway, or the workload that the sidecar or ztunnel
+	// serves.
 	Object istio.Object
-	// Target of its rules.
+	// Target is the target for which the proxy's rules are compiled.
 	Target manifest.Target
-	// Waypoint is the identity that it sees in place of the client's; "" if it sees the client.
+	// WaypointIdentity is the identity of the preceding waypoint, which the
+	// proxy sees instead of the client's. It is empty if the proxy sees the
+	// client.
 	WaypointIdentity string
-	// Port that it sees; 0 if that is not known.
+	// Port is the destination port that the proxy sees, or 0 if it is unknown.
 	Port uint16
-	// NoIdentity is true if the connection is plaintext and so has no client identity.
+	// NoIdentity is true if the connection is plaintext and so has no client
+	// identity.
 	NoIdentity bool
-	// Rejection explains why the proxy closes the connection before it evaluates any
-	// policy. It is empty if the proxy accepts the connection.
+	// Rejection explains why the proxy closes the connection before it
+	// evaluates any policy. It is empty if the proxy accepts the connection.
 	Rejection string
-	// Routes change paths and hosts before it sees them: those of each proxy before it, in their order.
+	// Routes holds the routes that rewrite the path and host before the proxy
+	// sees the request. It has one list for each preceding proxy, in order.
 	Routes [][]*manifest.Route
 }
 
-// Sees is a request of the client as the proxy sees it.
+// ObservedQuery returns the client's request q as p sees it.
 func (p *Proxy) ObservedQuery(q query.Query) query.Query {
 	q.TCP = p.Target.TCP || p.Enforcer == istio.ByZtunnel
 	q.Port = p.Port
 	if p.Enforcer != istio.ByWaypoint {
-		q.DestinationIP = netip.Addr{} // it is the pod's, which is not known
+		q.DestinationIP = netip.Addr{} // the pod's address, which is unknown
 	}
 	if p.NoIdentity {
 		q.Source = ""
@@ -110,7 +137,7 @@ func (p *Proxy) ObservedQuery(q query.Query) query.Query {
 	return q
 }
 
-// String is such as "the ztunnel of Workload shop/cart".
+// String returns a description such as "the ztunnel of Workload shop/cart".
 func (p *Proxy) String() string {
 	switch p.Enforcer {
 	case istio.ByGateway:
@@ -124,7 +151,8 @@ func (p *Proxy) String() string {
 	return fmt.Sprintf("the %s of %s", p.Enforcer, describePods(p.Object))
 }
 
-// describe names a workload of the input, or pods that it does not have.
+// describePods returns a description of the pods that o represents, which may
+// be a workload in the input or pods that are only assumed to exist.
 func describePods(o istio.Object) string {
 	if o.Kind == "Workload" && strings.Contains(o.Name, "=") {
 		return fmt.Sprintf("pods with %s in %s", o.Name, o.Namespace)

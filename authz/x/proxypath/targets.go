@@ -11,19 +11,22 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// workloadKinds may be named where there is no Service, or where pods are called by their own address.
+// workloadKinds lists the kinds with which Options.For can name a workload.
+// This is useful if there is no Service or if the pods are called by IP
+// address.
 var workloadKinds = []string{
 	"workload", "pod", "deployment", "replicaset", "statefulset", "daemonset", "job", "cronjob",
 }
 
-// chosen finds what is called.
+// resolveTarget returns the destination that the options select, or the only
+// possible destination if they select none.
 func (f *pathFinder) resolveTarget() (istio.Object, error) {
 	if f.For == "" {
 		if len(f.set.CandidateTargets()) == 0 && f.set.HasWorkloadPolicies() {
 			return f.onlySelectorTarget()
 		}
 		if len(f.set.CandidateTargets()) == 0 && f.hasGatewayClassPolicy() {
-			return f.gatewayClassTargets()[0], nil // the same policies hold for all of them
+			return f.gatewayClassTargets()[0], nil // the same policies apply to all of them
 		}
 		return f.set.ChooseTarget(f.TargetOptions)
 	}
@@ -71,7 +74,8 @@ func firstNonEmpty(a, b string) string {
 	return a
 }
 
-// serviceNames are the Services of a namespace that the input has or that policies name.
+// serviceNames returns the names of the Services in namespace that are in the
+// input or that policies refer to.
 func (f *pathFinder) serviceNames(namespace string) []string {
 	var out []string
 	for _, o := range f.set.Targets() {
@@ -82,8 +86,10 @@ func (f *pathFinder) serviceNames(namespace string) []string {
 	return out
 }
 
-// misspelt returns an error for a name that is nearly that of something in the input, and itself is not there: what is decided for it would be an answer
-// to another question. So would one about a namespace of which the input has nothing, or of which it has all objects of the kind.
+// checkTargetName returns an error if o is not in the input and is probably
+// misspelled, because evaluating it would give a misleading result. This is
+// assumed if a similar name exists, if the input has nothing in o's namespace,
+// or if it has other objects of the same kind there.
 func (f *pathFinder) checkTargetName(o istio.Object) error {
 	all := f.set.Targets()
 	if slices.Contains(all, o) || o.Name == placeholderName {
@@ -119,7 +125,7 @@ func (f *pathFinder) checkTargetName(o istio.Object) error {
 		manifest.ObjectName(o), near)
 }
 
-// usesWaypoint reports whether a label in the input selects the Gateway as a
+// isUsedAsWaypoint reports whether a label in the input selects gateway as a
 // waypoint.
 func (f *pathFinder) isUsedAsWaypoint(gateway istio.Object) bool {
 	inherited, _ := f.set.NamespaceWaypoint(gateway.Namespace)
@@ -129,13 +135,17 @@ func (f *pathFinder) isUsedAsWaypoint(gateway istio.Object) bool {
 		})
 }
 
-// selectedTarget is what policies without targetRefs are for, with what is enforced there.
+// A selectedTarget is a destination to which policies without targetRefs apply.
+// Its enforcementKey identifies the data plane mode and the policies that are
+// enforced there.
 type selectedTarget struct {
 	istio.Object
 	enforcementKey string
 }
 
-// only finds what policies without targetRefs are for, if that is one Service, one workload, or pods of one kind.
+// onlySelectorTarget returns the destination of the policies without
+// targetRefs. It returns an error if there is none, or if there are several
+// that are enforced differently.
 func (f *pathFinder) onlySelectorTarget() (istio.Object, error) {
 	all := f.selectorTargets(false)
 	switch {
@@ -152,8 +162,12 @@ func (f *pathFinder) onlySelectorTarget() (istio.Object, error) {
 	return all[0].Object, nil
 }
 
-// Targets are what a change of policies may matter for: the Services, ServiceEntries and Gateways that policies name or that use a waypoint, the Services and
-// workloads whose pods policies select, and the pods that only a selector of a policy tells of.
+// Targets returns the destinations that a policy change can affect:
+//
+//   - the Services, ServiceEntries and Gateways that policies refer to or that
+//     use a waypoint,
+//   - the Services and workloads whose pods policies select, and
+//   - the pods that are known only from the selector of a policy.
 func Targets(set *manifest.Set) []istio.Object {
 	f := &pathFinder{set: set, plan: &Plan{}}
 	out := set.CandidateTargets()
@@ -175,7 +189,8 @@ func Targets(set *manifest.Set) []istio.Object {
 			add(istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name})
 		}
 	}
-	// What is for a whole namespace or the mesh holds at its gateways, too. And a waypoint for workloads may lead to pods that the input does not have.
+	// Namespace-wide and mesh-wide policies also apply to gateways. A waypoint
+	// for workloads may serve pods that are not in the input.
 	for i := range set.Mesh.Gateways {
 		if g := &set.Mesh.Gateways[i]; !g.IsWaypoint() || !g.Takes("service") {
 			add(istio.Object{Group: gatewayGroup, Kind: "Gateway", Namespace: g.Namespace, Name: g.Name})
@@ -191,7 +206,10 @@ func Targets(set *manifest.Set) []istio.Object {
 	return out
 }
 
-// underClass are what policies for all waypoints may hold for although no label tells it: Services, else waypoints, else one that stands for any.
+// gatewayClassTargets returns the destinations to which a policy for the
+// waypoint GatewayClass may apply even though no label shows it. These are, in
+// order, the Services with an unknown waypoint, the waypoints, and a
+// placeholder that represents any waypoint.
 func (f *pathFinder) gatewayClassTargets() []istio.Object {
 	var out []istio.Object
 	for i := range f.set.Mesh.Services {
@@ -209,8 +227,10 @@ func (f *pathFinder) gatewayClassTargets() []istio.Object {
 	})
 }
 
-// selected finds the Services whose pods policies select. Without any, or with all, also the workloads without a Service, and pods of which only the
-// selector of a policy tells.
+// selectorTargets returns the Services whose pods are selected by policies
+// without targetRefs. If there are none, or if all is true, it also returns the
+// workloads without a Service and the pods that are known only from the
+// selector of a policy.
 func (f *pathFinder) selectorTargets(all bool) []selectedTarget {
 	var out []selectedTarget
 	known := map[istio.Object]bool{}
@@ -266,13 +286,16 @@ func (f *pathFinder) selectorTargets(all bool) []selectedTarget {
 	return out
 }
 
-// selects tells whether the input has pods with some labels, or a Service that may have them.
+// hasPodsWithLabels reports whether the input has pods in namespace with the
+// given labels, or a Service or Gateway whose pods would have them.
 func (f *pathFinder) hasPodsWithLabels(namespace string, labels map[string]string) bool {
 	return len(f.set.WorkloadsWithLabels(namespace, labels)) > 0 ||
 		len(labels) > 0 && f.set.SelectsGateway(namespace, labels) || f.set.HasServiceSelecting(namespace, labels)
 }
 
-// bySelector adds the pods that policies select, or all of their namespace.
+// addSelectorOnlyTargets calls add for each policy without targetRefs, with a
+// synthetic workload that has the labels of the policy's selector. A policy
+// without a selector yields a workload that represents its whole namespace.
 func (f *pathFinder) addSelectorOnlyTargets(all bool, add func(istio.Object, istio.Workload)) {
 	for i := range f.set.Policies {
 		p := &f.set.Policies[i]
@@ -281,11 +304,13 @@ func (f *pathFinder) addSelectorOnlyTargets(all bool, add func(istio.Object, ist
 		}
 		namespace := p.Namespace
 		if namespace == f.set.RootNamespace() && firstNonEmpty(f.Namespace, "default") != "default" {
-			namespace = f.Namespace // it is for all of the mesh
+			namespace = f.Namespace // the policy is mesh-wide
 		}
 		labels := maps.Clone(p.Spec.GetSelector().GetMatchLabels())
 		if !all && len(labels) == 0 && len(f.set.SelectorPolicies(namespace)) > 0 {
-			continue // those that select are more to the point, and this one counts for them too
+			// Policies with a selector give more specific targets, and this
+			// policy applies to those too.
+			continue
 		}
 		add(istio.Object{Kind: "Workload", Namespace: namespace, Name: formatLabels(labels)},
 			istio.Workload{Namespace: namespace, Labels: labels, Mode: f.set.NamespaceMode(namespace)})

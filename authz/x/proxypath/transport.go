@@ -9,9 +9,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// transport describes how a connection arrives at the proxy of a pod.
+// A transport describes how a connection arrives at the proxy of a pod.
 type transport struct {
-	// when is the condition for this transport, or "" if it is the only one.
+	// condition describes when this transport is used. It is empty if this is
+	// the only possible transport.
 	condition string
 	// bypass is true if the sidecar does not intercept the port.
 	bypass bool
@@ -26,8 +27,8 @@ const (
 	conditionMTLSMode     = "the mTLS mode is "
 )
 
-// IsAboutPort reports whether the condition of a [Way] concerns the mutual TLS
-// mode or the interception of a port.
+// IsPortCondition reports whether when, the condition of a [Path], concerns the
+// mutual TLS mode of a port or whether a sidecar intercepts the port.
 func IsPortCondition(when string) bool {
 	return strings.Contains(when, conditionPortBypassed) || strings.Contains(when, conditionMTLSMode)
 }
@@ -75,7 +76,8 @@ func (f *pathFinder) transports(p *Proxy) []transport {
 	return all
 }
 
-// sendsPlaintext reports whether the client connects to a pod without mutual TLS.
+// sendsPlaintext reports whether the client connects to a pod without mutual
+// TLS.
 func (f *pathFinder) sendsPlaintext(p *Proxy) bool {
 	if f.client.outsideMesh {
 		return true
@@ -88,7 +90,8 @@ func (f *pathFinder) sendsPlaintext(p *Proxy) bool {
 	if f.plan.Destination.Kind != "Workload" || f.For == "" || p.Enforcer != istio.BySidecar {
 		return false
 	}
-	// A sidecar uses mutual TLS for a pod IP only if a headless Service has it.
+	// A sidecar uses mutual TLS for a pod IP only if the pod belongs to a
+	// headless Service.
 	w, served := p.Target.Workload, false
 	for i := range f.set.Mesh.Services {
 		if s := &f.set.Mesh.Services[i]; s.Namespace == w.Namespace && len(s.Selector) > 0 &&
@@ -99,7 +102,8 @@ func (f *pathFinder) sendsPlaintext(p *Proxy) bool {
 			served = true
 		}
 	}
-	// Without a Service in the input, the workload usually stands in for one.
+	// If the input has no Service for the workload, the user usually means
+	// calls to its Service.
 	if served && f.client.hasSidecar {
 		f.addNoteOnce(
 			"the client's sidecar sends plaintext to a pod IP, so the connection has no identity; use --for " +

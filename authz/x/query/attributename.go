@@ -6,7 +6,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// Attribute is the attribute of an authz.Reason in words that do not ask for a knowledge of Envoy: "client identity" for
+// AttributeName translates the attribute of an [authz.Reason] to a name that
+// requires no knowledge of Envoy. For example, it returns "client identity" for
 // "filter state io.istio.peer_principal".
 func AttributeName(s string) string {
 	switch s {

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// Args are the flags of waypoint authz check that ask the query.
+// Args returns the arguments that make "waypoint authz check" evaluate q.
 func (q *Query) Args() []string {
 	var out []string
 	add := func(flag, value string) {
@@ -50,7 +50,7 @@ func (q *Query) Args() []string {
 	return out
 }
 
-// Flags are Args as one line for a shell.
+// ShellArgs returns [Query.Args] as a single string, quoted for a POSIX shell.
 func (q *Query) ShellArgs() string {
 	var b strings.Builder
 	for i, arg := range q.Args() {
@@ -62,7 +62,8 @@ func (q *Query) ShellArgs() string {
 	return b.String()
 }
 
-// String says in few words what is asked: GET /cart from cluster.local/ns/shop/sa/web.
+// String returns a short description of q, such as "GET /cart from
+// cluster.local/ns/shop/sa/web".
 func (q *Query) String() string {
 	var words []string
 	if q.TCP {
@@ -117,7 +118,8 @@ func orDash(s string) string {
 	return s
 }
 
-// Quote writes a word so that a POSIX shell reads it back.
+// ShellQuote quotes s, if necessary, so that a POSIX shell reads it as one
+// word.
 func ShellQuote(s string) string {
 	plain := s != ""
 	for _, c := range s {

@@ -1,14 +1,14 @@
-// Package query holds a question to a policy as a person writes it: the flags of waypoint authz check, a case of a test
-// table, a witness of waypoint authz diff.
+// Package query describes a request to evaluate against policies, in the form
+// in which users write it. Queries are built from the flags of "waypoint authz
+// check", from the cases of a test table, and as witnesses for "waypoint authz
+// diff".
 //
 //	q := query.Query{Source: "cluster.local/ns/shop/sa/web", Method: "GET", Path: "/cart", Host: "cart", Port: 80}
 //	r, err := q.Request(pathnorm.Base)
-//	verdict := chain.Decide(r)
-//	fmt.Println("waypoint authz check -f policies/ " + q.Flags())
+//	result := chain.Decide(r)
+//	fmt.Println("waypoint authz check -f policies/ " + q.ShellArgs())
 //
-// It is not stable: everything under authz/x may change from one release to the next.
-//
-// It is part of the command line's inside, which may change with any release: see docs/reference/compatibility.md.
+// The API of this package may change in any release.
 package query
 
 import (
@@ -23,43 +23,57 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 )
 
-// Query is one request, or with TCP one connection. What is left at zero is not there.
+// A Query describes one HTTP request or, if TCP is set, one connection. A field
+// with the zero value means that the attribute is absent.
 type Query struct {
-	TCP bool // no HTTP: the fields from Method to Claims say nothing
+	// TCP is true for a non-HTTP connection. The fields from Method to Claims
+	// are then ignored.
+	TCP bool
 
-	// Source is the client's identity, with or without spiffe:// before it. "" is a client without one.
+	// Source is the client's identity, with or without the spiffe:// prefix. It
+	// is empty for a client without an identity.
 	Source string
 
-	Method, Scheme, Host, Path string // as the client sends them; Host with its port if it has one
+	// Method, Scheme, Host and Path are as the client sends them. Host includes
+	// the port, if any.
+	Method, Scheme, Host, Path string
 	Headers                    []Header
-	// Claims are the payload of a JSON web token that has been verified. Nil: no token.
+	// Claims is the payload of the request's verified JWT. It is nil if the
+	// request has no token.
 	Claims map[string]any
 
-	// Port that the client dials: the Service's, not the container's.
+	// Port is the port that the client dials, which is the Service port and not
+	// the container port.
 	Port uint16
-	// DestinationIP is the address that the client dials: the Service's.
+	// DestinationIP is the Service address that the client dials.
 	DestinationIP netip.Addr
-	// SourceIP is the peer's address; RemoteIP the client's as trusted forwarding headers tell it, by default SourceIP.
+	// SourceIP is the address of the direct peer. RemoteIP is the client's
+	// address according to trusted forwarding headers, and defaults to
+	// SourceIP.
 	SourceIP, RemoteIP netip.Addr
-	ServerName         string // of the client's TLS hello
-	// Metadata is dynamic metadata that other filters write, by filter.
+	ServerName         string // SNI from the TLS ClientHello
+	// Metadata is the dynamic metadata that other filters write, keyed by
+	// filter name.
 	Metadata map[string]map[string]any
 }
 
-// Header is a header line.
+// A Header is one HTTP header line.
 type Header struct{ Name, Value string }
 
 const spiffePrefix = "spiffe://"
 
-// someDestination stands for the address of the destination where only the port is known, so that clauses about the
-// port hold or not. It is TEST-NET-1 (RFC 5737), which no policy ought to name.
+// placeholderDestination is used as the destination address if only the port is
+// known, so that conditions on the port can be evaluated. It is in TEST-NET-1
+// (RFC 5737), which no policy should refer to.
 var placeholderDestination = netip.MustParseAddr("192.0.2.1")
 
-// ErrPath says that a proxy refuses the path with 400 before it asks any policy.
+// ErrInvalidPath indicates that a proxy rejects the request's path with status
+// 400 before evaluating any policy.
 var ErrInvalidPath = errors.New(
 	"the path contains a NUL byte, so the request is rejected with 400 before policies are evaluated")
 
-// Identity returns Source with spiffe:// before it, "" when there is none.
+// Identity returns Source with the spiffe:// prefix, or "" if the client has no
+// identity.
 func (q *Query) Identity() string {
 	if q.Source == "" || strings.HasPrefix(q.Source, spiffePrefix) {
 		return q.Source
@@ -67,7 +81,8 @@ func (q *Query) Identity() string {
 	return spiffePrefix + q.Source
 }
 
-// Request is the query as a waypoint would see it, with its path normalised as the mesh says. It shares the query's memory.
+// Request converts q to the request that a waypoint would see, normalizing the
+// path according to paths. The result shares memory with q.
 func (q *Query) Request(paths pathnorm.Options) (*authz.Request, error) {
 	r := &authz.Request{
 		HTTP: !q.TCP, SourceIP: q.SourceIP, DirectRemoteIP: q.SourceIP, RemoteIP: q.RemoteIP,
@@ -141,7 +156,7 @@ func (p peerFilterState) FilterState(key string) (string, bool) {
 
 type headerList []Header
 
-// Header implements authz.Headers.
+// Header implements [authz.Headers].
 func (h headerList) Header(name string, i int) (string, bool) {
 	for _, line := range h {
 		if strings.EqualFold(line.Name, name) {
@@ -156,7 +171,7 @@ func (h headerList) Header(name string, i int) (string, bool) {
 
 type dynamicMetadata map[string]*structpb.Struct
 
-// Metadata implements authz.Metadata.
+// Metadata implements [authz.Metadata].
 func (m dynamicMetadata) Metadata(source authz.MetadataSource, filter string) *structpb.Struct {
 	if source != authz.DynamicMetadata {
 		return nil

@@ -19,7 +19,8 @@ var queryWithAllFields = query.Query{
 	DestinationIP: netip.MustParseAddr("10.96.0.1"), RemoteIP: netip.MustParseAddr("1.2.3.4"),
 }
 
-// Every attribute arrives where a policy looks for it.
+// TestRequestHasAllAttributes verifies that every attribute of a query ends up
+// where policies read it.
 func TestRequestHasAllAttributes(t *testing.T) {
 	q := queryWithAllFields
 	r, err := q.Request(pathnorm.Base)
@@ -57,7 +58,8 @@ func TestRequestHasAllAttributes(t *testing.T) {
 	}
 }
 
-// A shell reads the line back as the arguments.
+// TestShellArgsRoundTrip verifies that a shell parses the output of ShellArgs
+// back into Args.
 func TestShellArgsRoundTrip(t *testing.T) {
 	sh, err := exec.LookPath("sh")
 	if err != nil {

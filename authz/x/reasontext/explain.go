@@ -9,13 +9,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// Sentence says in one line why a set of policies decided as it did: the policy and rule, the attribute, what the request had and
-// what the rule says.
+// Explain returns a one-line explanation of a policy decision. It names the
+// policy and rule, the attribute, the request's value and the value that the
+// rule expects.
 //
 //	DENY policy shop/no-admin rules[0] matched: path is "/admin/x", which matches "/admin*"
 //	no ALLOW policy matched (2 rules): closest is shop/read rules[1]: method is "POST", expected "GET"
 //
-// It is meant for logs, so it has no line breaks, values are cut short, and those of headers that carry credentials are left out.
+// The result is meant for logs. It has no line breaks, long values are
+// truncated, and the values of headers that carry credentials are redacted.
 func Explain(w authz.Why) string {
 	action := w.Decision.Action.String()
 	p := &w.Policy
@@ -32,7 +34,8 @@ func Explain(w authz.Why) string {
 	case p.Reasons == nil:
 		return fmt.Sprintf("no %s policy matched (%s)", action, formatRuleCount(w.Policies))
 	case neverMatches(p.Reasons) && !p.Source.IsZero() && p.Action == authz.Allow:
-		// This is the rule that istiod generates for an ALLOW policy without rules.
+		// This is the rule that istiod generates for an ALLOW policy without
+		// rules.
 		return fmt.Sprintf("no ALLOW policy matched: %s/%s has no rules, so it allows nothing",
 			p.Source.Namespace, p.Source.Name)
 	case neverMatches(p.Reasons):
@@ -54,7 +57,9 @@ func neverMatches(reasons []authz.Reason) bool {
 	return len(reasons) == 1 && reasons[0].Attribute == "any"
 }
 
-// Rule names a rule as people write it, shop/read rules[0], out of the name that istiod gave it. Another name is left as it is.
+// RuleName returns the name of the rule s as users write it, such as "shop/read
+// rules[0]". If s is zero because istiod did not generate the rule, it returns
+// name unchanged.
 func RuleName(name string, s authz.Source) string {
 	if s.IsZero() {
 		return name
@@ -76,7 +81,7 @@ func formatRuleCount(n int) string {
 	return fmt.Sprintf("%d rules", n)
 }
 
-// matched says what made a policy match.
+// describeMatch describes the conditions that made a rule match.
 func describeMatch(reasons []authz.Reason) string {
 	parts := make([]string, 0, len(reasons))
 	for i := range reasons {
@@ -96,7 +101,9 @@ func describeMatch(reasons []authz.Reason) string {
 	return joinReasons(parts)
 }
 
-// missed says what kept a policy from matching. Of a choice it says what takes least.
+// describeMismatch describes the conditions that prevented a rule from
+// matching. If the rule has several alternatives, it describes the one with the
+// fewest failed conditions.
 func describeMismatch(reasons []authz.Reason) string {
 	var parts []string
 	for i := range reasons {
@@ -113,7 +120,7 @@ func describeMismatch(reasons []authz.Reason) string {
 	return joinReasons(parts)
 }
 
-// most is how many reasons a line has.
+// maxReasons is the maximum number of reasons listed in an explanation.
 const maxReasons = 4
 
 func joinReasons(parts []string) string {
@@ -123,7 +130,8 @@ func joinReasons(parts []string) string {
 	return strings.Join(parts, "; ")
 }
 
-// values are the three parts of a reason in plain words.
+// reasonParts returns the attribute name, actual value and expected value of r
+// in policy terms. The values of sensitive headers are redacted.
 func reasonParts(r *authz.Reason) (name, got, wanted string) {
 	name = AttributeName(r.Attribute)
 	if header, ok := strings.CutPrefix(r.Attribute, "header "); ok && isSensitiveHeader(header) {
@@ -135,7 +143,9 @@ func reasonParts(r *authz.Reason) (name, got, wanted string) {
 	return name, truncateValue(FormatActual(r.Attribute, r.Got)), truncateValue(FormatExpected(r.Attribute, r.Wanted))
 }
 
-// secret tells whether a header is one that is kept out of logs: what it holds, or what a policy wants it to hold, lets people in.
+// isSensitiveHeader reports whether the values of header must be kept out of
+// logs. Both the request's value and the value that a policy expects could
+// grant access.
 func isSensitiveHeader(header string) bool {
 	header = strings.ToLower(header)
 	for _, part := range []string{
@@ -149,7 +159,8 @@ func isSensitiveHeader(header string) bool {
 	return false
 }
 
-// longest is where a value is cut: paths and identities are shorter, as a rule.
+// maxValueLen is the length in bytes at which a value is truncated. Paths and
+// identities are usually shorter.
 const maxValueLen = 160
 
 func truncateValue(s string) string {

@@ -29,7 +29,8 @@ func newPolicy(name string, n int, clauses ...authz.Clause) authz.Policy {
 	}
 }
 
-// What a person reads in a log line of a denied request.
+// TestExplainDeniedRequests verifies the explanation that is logged for a
+// denied request.
 func TestExplainDeniedRequests(t *testing.T) {
 	request := &authz.Request{
 		HTTP: true, Method: "POST", Path: "/admin/users?q=1", Authority: "shop",
@@ -124,7 +125,8 @@ func TestExplainDeniedRequests(t *testing.T) {
 	}
 }
 
-// However large the policies and the request are, a sentence stays a line of a log.
+// TestExplanationLengthIsLimited verifies that an explanation stays short
+// enough for a log line, however large the policies and the request are.
 func TestExplanationLengthIsLimited(t *testing.T) {
 	var policies []authz.Policy
 	for i := range 500 {

@@ -1,7 +1,8 @@
-// Package words puts what package authz says in Envoy's terms into those of AuthorizationPolicy: the names of its fields, and its
-// own notation for patterns ("/admin*" for a prefix).
+// Package reasontext translates the reasons that package authz reports in
+// Envoy's terms into the terms of AuthorizationPolicy: its field names and its
+// pattern notation, such as "/admin*" for a prefix.
 //
-// It is part of the command line's inside, which may change with any release: see docs/reference/compatibility.md.
+// The API of this package may change in any release.
 package reasontext
 
 import (
@@ -12,7 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// Attribute is the plain name of an attribute.
+// AttributeName returns the user-facing name of the attribute of an
+// [authz.Reason], such as "method" for "header :method".
 func AttributeName(name string) string {
 	switch name {
 	case "header :method":
@@ -69,9 +71,13 @@ var (
 
 const spiffePrefix = "spiffe://"
 
-// Wanted puts a pattern, or several with "or", "and" and "not", into the notation of AuthorizationPolicy.
+// FormatExpected rewrites text, the expected value of the attribute name, in
+// AuthorizationPolicy notation. The text is one pattern, or several joined by
+// "or", "and" and "not".
 func FormatExpected(name, text string) string {
-	text = listMatcherPattern.ReplaceAllString(text, "$1") // a claim may be a string or a list of them: both are wanted in the same words
+	// A claim may be a string or a list of strings. Both are described in the
+	// same way.
+	text = listMatcherPattern.ReplaceAllString(text, "$1")
 	text = matcherPattern.ReplaceAllStringFunc(text, func(part string) string {
 		m := matcherPattern.FindStringSubmatch(part)
 		kind, value := strings.TrimSpace(m[1]), m[2]
@@ -90,7 +96,9 @@ func FormatExpected(name, text string) string {
 	return dedupeOperands(dedupeOperands(text, " or "), " and ")
 }
 
-// once leaves out repetitions: what was wanted of a claim stands there twice, as a string and as an element of a list.
+// dedupeOperands removes repeated operands from text, a list separated by
+// joiner. The expected value of a claim appears twice, once as a string and
+// once as a list element.
 func dedupeOperands(text, joiner string) string {
 	var out []string
 	seen := map[string]bool{}
@@ -119,7 +127,8 @@ func formatPattern(kind, value string) string {
 	return strconv.Quote(value)
 }
 
-// template writes a path template as policies do: {*} for a segment, {**} for the rest.
+// formatPathTemplate converts an Envoy path template to policy notation, with
+// {*} for one segment and {**} for the rest of the path.
 func formatPathTemplate(text string) string {
 	parts := strings.Split(text, "/")
 	for i, p := range parts {
@@ -130,7 +139,9 @@ func formatPathTemplate(text string) string {
 	return strings.Join(parts, "/")
 }
 
-// identity recognises what istiod makes of principals, namespaces, serviceAccounts and trustDomains.
+// formatIdentityPattern describes a matcher that istiod generated for
+// principals, namespaces, serviceAccounts or trustDomains in terms of the
+// original field.
 func formatIdentityPattern(kind, value string) string {
 	unescape := func(s string) string { return strings.ReplaceAll(strings.ReplaceAll(s, ".*", "*"), `\`, "") }
 	if kind != "regex" {
@@ -160,7 +171,8 @@ func formatIdentityPattern(kind, value string) string {
 	return formatPattern(kind, value)
 }
 
-// Got is what there was. The scheme of an identity is left out, as in policies.
+// FormatActual formats text, the request's value for the attribute name. As in
+// policies, identities are shown without the spiffe:// prefix.
 func FormatActual(name, text string) string {
 	if value, uncertain := strings.CutSuffix(text, " (ambiguous)"); uncertain {
 		switch {
@@ -183,5 +195,7 @@ func FormatActual(name, text string) string {
 	return text
 }
 
-// NotKnown is an attribute that was not given and that every request has. An ALLOW does not match it, a DENY does.
+// UnknownValue is shown for an attribute that every request has but whose value
+// was not provided. An ALLOW rule does not match such a value, and a DENY rule
+// does.
 const UnknownValue = "unknown"

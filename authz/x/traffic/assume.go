@@ -10,10 +10,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// assume makes of policies what they say to somebody who does not know some attributes of a request: with every condition about these taken to hold, or not to
-// hold. It also tells which of them any policy asks about.
+// assumeUnknownAttributes rewrites policies for requests of which only the
+// attributes in has are known. Each condition on another attribute is assumed
+// to match if unknownMatches returns true for the policy's action, and not to
+// match otherwise. The function also returns the unknown attributes that the
+// policies refer to.
 //
-// Rules keep their places, so that verdicts name the rule of the file.
+// Rules keep their indexes, so that decisions name the rule in the original
+// file.
 func assumeUnknownAttributes(
 	policies []istio.Policy, has FieldSet, unknownMatches func(policyAction) bool,
 ) (out []istio.Policy, missing FieldSet) {
@@ -21,7 +25,9 @@ func assumeUnknownAttributes(
 		a := assumption{knownFields: has, unknownMatches: unknownMatches(p.Spec.GetAction())}
 		a.strict = a.unknownMatches != assumePermissive(p.Spec.GetAction())
 		spec := proto.CloneOf(p.Spec)
-		spec.Selector = p.Spec.GetSelector() // not a copy, which may select others: istio.SelectsNobody
+		// Keep the original selector, because a copy may select different pods.
+		// See istio.SelectsNobody.
+		spec.Selector = p.Spec.GetSelector()
 		for i, rule := range spec.GetRules() {
 			if !a.simplifyRule(rule) {
 				spec.Rules[i] = neverMatchingRule(spec.GetAction())
@@ -34,14 +40,17 @@ func assumeUnknownAttributes(
 	return out, missing
 }
 
-// friendly takes what is not known for what lets a request pass, and strict for what does not.
+// assumePermissive resolves unknown conditions in favor of allowing a request:
+// they match only in ALLOW policies. assumeStrict does the opposite.
 func assumePermissive(a policyAction) bool {
 	return a == securityv1beta1.AuthorizationPolicy_ALLOW
 }
 
 func assumeStrict(a policyAction) bool { return !assumePermissive(a) }
 
-// nobody is a rule that matches no request, at every proxy. Those of CUSTOM policies cannot ask for identities.
+// neverMatchingRule returns a rule that matches no request at any proxy, for a
+// policy with the given action. CUSTOM policies need a different rule because
+// they cannot match on identities.
 func neverMatchingRule(of policyAction) *securityv1beta1.Rule {
 	if of == securityv1beta1.AuthorizationPolicy_CUSTOM {
 		return &securityv1beta1.Rule{
@@ -69,18 +78,22 @@ type assumption struct {
 	strict                     bool
 }
 
-// unknown notes that an attribute is asked about, and tells whether the log does not have it.
+// shouldDrop reports whether a condition on the attribute f must be removed
+// because the log does not contain f. It also records an unknown f in
+// a.missingFields.
 func (a *assumption) shouldDrop(f FieldSet) bool {
 	if a.knownFields&f != 0 {
 		return false
 	}
 	a.missingFields |= f
-	// Proxies take an address or a port that is not known for what does not let a request pass, too. So such a condition stays where that is asked: without it
-	// the rest of a rule may be nothing that a ztunnel looks at.
+	// Proxies already resolve an unknown address or port against the request,
+	// so in strict mode such a condition is kept. Without it, the rest of the
+	// rule might have no condition that ztunnel evaluates.
 	return !a.strict || f&(Port|SourceIP|RemoteIP|DestinationIP) == 0
 }
 
-// rule leaves out what is not known. False: the rule does not match.
+// simplifyRule removes the conditions on unknown attributes from r. It returns
+// false if the rule cannot match under the assumption.
 func (a *assumption) simplifyRule(r *securityv1beta1.Rule) bool {
 	if len(r.GetFrom()) > 0 {
 		r.From = slices.DeleteFunc(r.From, func(f *securityv1beta1.Rule_From) bool {
@@ -92,7 +105,7 @@ func (a *assumption) simplifyRule(r *securityv1beta1.Rule) bool {
 		if slices.ContainsFunc(r.From, func(f *securityv1beta1.Rule_From) bool {
 			return proto.Size(f.GetSource()) == 0
 		}) {
-			r.From = nil // one of the alternatives holds for everybody
+			r.From = nil // one entry now matches every client
 		}
 	}
 	if len(r.GetTo()) > 0 {
@@ -119,7 +132,9 @@ func (a *assumption) simplifyRule(r *securityv1beta1.Rule) bool {
 	return !dropped || a.unknownMatches
 }
 
-// lists clears the lists about what is not known. False: the alternative does not hold.
+// clearUnknownLists clears the value lists of unknown attributes. It returns
+// false if the from or to entry that contains them cannot match under the
+// assumption.
 func (a *assumption) clearUnknownLists(all []fieldList) bool {
 	ok := true
 	for _, l := range all {

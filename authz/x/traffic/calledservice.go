@@ -5,18 +5,25 @@ import (
 	"strings"
 )
 
-// mostCalled bounds what is kept of a log. Meshes have fewer Services.
+// maxTrackedServices limits the size of Reader.servicesByIP. Real meshes have
+// fewer Services.
 const maxTrackedServices = 100_000
 
-// unroute finds the Service that was called. A waypoint's log names the one that the request was led to, which is another one where an HTTPRoute says so, and
-// none where the route answers itself. The address that the client dialled belongs to one Service. It is known from the requests whose host names the
-// Service that they were led to. Before there is one, the host counts where it is a Service's name.
+// restoreCalledService sets e.Service to the Service that the client called. A
+// waypoint's log names the Service that the request was routed to. That is a
+// different Service if an HTTPRoute selects another backend, and none at all if
+// the route responds directly.
+//
+// The address that the client dialed belongs to exactly one Service. The Reader
+// learns this mapping from requests whose host names the Service that they were
+// routed to. Until it has seen such a request, it uses the host if that is a
+// Service name.
 func (r *Reader) restoreCalledService(e *Entry) {
 	known := r.servicesByIP[e.DestinationIP]
 	switch {
 	case !e.DestinationIP.IsValid() || e.Service != "" && !e.loggedAtWaypoint:
 	case e.Service == "":
-		e.Service = known // of the address of pods none is known
+		e.Service = known // empty for a pod's address
 	case qualifyServiceHost(e.Host, e.Service) == e.Service:
 		if len(r.servicesByIP) < maxTrackedServices {
 			r.servicesByIP[e.DestinationIP] = e.Service
@@ -32,8 +39,10 @@ func (r *Reader) restoreCalledService(e *Entry) {
 	}
 }
 
-// named is the Service that a host means to a client in the namespace of another Service: cart, cart.shop, cart.shop.svc or the whole name. It is "" for
-// other hosts.
+// qualifyServiceHost returns the fully qualified Service name that host denotes
+// for a client in the namespace of the Service near. The host can be cart,
+// cart.shop, cart.shop.svc or the full name. The result is "" for any other
+// host.
 func qualifyServiceHost(host, near string) string {
 	host = strings.ToLower(host)
 	if name, _, err := net.SplitHostPort(host); err == nil {
@@ -49,7 +58,9 @@ func qualifyServiceHost(host, near string) string {
 		return ""
 	case len(parts) == 1:
 		return parts[0] + "." + of[1] + "." + of[2]
-	case len(parts) == 2 && parts[1] == of[1], len(parts) == 3 && (parts[2] == "svc" || parts[2] == of[2]): // shop.example is a domain, too
+	case len(parts) == 2 && parts[1] == of[1], len(parts) == 3 && (parts[2] == "svc" || parts[2] == of[2]):
+		// Check the namespace, because a name such as shop.example is also a
+		// domain.
 		return parts[0] + "." + parts[1] + "." + of[2]
 	}
 	return ""

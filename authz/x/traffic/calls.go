@@ -10,8 +10,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// CallsFormat identifies each line that "waypoint authz observe" writes. Fields may
-// be added without changing it.
+// CallsFormat is the format identifier in each line that "waypoint authz
+// observe" writes. Fields may be added without changing it.
 const CallsFormat = "gowaypoint.calls/v1"
 
 // A Window describes the period that a list of calls covers.
@@ -21,7 +21,8 @@ type Window struct {
 	Namespaces []string  `json:"namespaces"`
 	// Gaps are the periods without metrics.
 	Gaps []Period `json:"gaps,omitempty"`
-	// Warnings are Prometheus's reasons why the result may be incomplete.
+	// Warnings lists the warnings from Prometheus that the result may be
+	// incomplete.
 	Warnings []string `json:"warnings,omitempty"`
 }
 
@@ -41,17 +42,18 @@ const (
 	ReporterDestination = "destination" // ztunnel or a sidecar
 )
 
-// An Edge is a client and what it called.
+// An Edge is a pair of a client and the destination that it called.
 type Edge struct {
 	Reporter string `json:"reporter"`
 	// Protocol is "http" or "tcp". ztunnel reports everything as "tcp".
 	Protocol string `json:"protocol"`
-	// Source is the client's identity. If it has none, SourceWorkload may name it as
-	// NAMESPACE/NAME.
+	// Source is the client's identity. If the client has none, SourceWorkload
+	// may name the client as NAMESPACE/NAME.
 	Source         string `json:"source"`
 	SourceWorkload string `json:"sourceWorkload,omitempty"`
-	// Namespace is the destination's. Service is a host name; it is empty for a call
-	// to a pod's own address. Workload is set if the reporter is the destination.
+	// Namespace is the destination's namespace. Service is its host name, or
+	// empty for a call to a pod's own address. Workload is set if the reporter
+	// is the destination.
 	Namespace string `json:"namespace"`
 	Service   string `json:"service,omitempty"`
 	Workload  string `json:"workload,omitempty"`
@@ -64,9 +66,10 @@ type Call struct {
 	Edge
 	// Denied is true if every request or connection was denied.
 	Denied bool `json:"denied,omitempty"`
-	// Count estimates the requests or connections. It is at least 1.
+	// Count is the estimated number of requests or connections. It is at least 1.
 	Count int `json:"count"`
-	// FirstSeen is the end of the first step in which Prometheus has the edge.
+	// FirstSeen is the end of the first query step in which Prometheus has data
+	// for the edge.
 	FirstSeen time.Time `json:"firstSeen"`
 }
 
@@ -114,8 +117,8 @@ func isCallsLine(v map[string]any) bool {
 	return strings.HasPrefix(format, "gowaypoint.calls/")
 }
 
-// callsLine reads one line of the calls format and returns the number of lines that
-// it accounted for.
+// readCallsLine reads one line of the calls format and passes its entry, if
+// any, to each. It returns 1 if the line is valid and 0 otherwise.
 func (r *Reader) readCallsLine(v map[string]any, each func(*Entry)) int {
 	if v["format"] != CallsFormat {
 		r.err = fmt.Errorf("%s: line %d: unsupported format %q; this version reads %s", r.file, r.lineNumber,
@@ -145,5 +148,6 @@ func (r *Reader) readCallsLine(v map[string]any, each func(*Entry)) int {
 	return r.emitEntry(line.Entry(), each)
 }
 
-// MaxCount is the largest [Call.Count]. It keeps sums far from overflowing.
+// MaxCallCount is the largest valid [Call.Count]. It keeps sums far from
+// overflowing.
 const MaxCallCount = 1<<31 - 1

@@ -13,23 +13,27 @@ import (
 	"strings"
 )
 
-// table is a log as spreadsheets have it, and as CloudWatch, Grafana, Kibana, Datadog and Google's Logs Explorer export it: columns that people have named, in
-// one of which the line stands, or with a column for each field. Quotes in a line are doubled.
+// A csvParser reads a log in CSV format, as exported by spreadsheets,
+// CloudWatch, Grafana, Kibana, Datadog and Google's Logs Explorer. The columns
+// have user-defined names. Either one column holds the whole log line, with its
+// quotes doubled, or each field has a separate column.
 type csvParser struct {
 	reader    *Reader
 	separator rune
-	columns   []string // as the header names them; nil before it has come
+	columns   []string // from the header row; nil until seen
 }
 
-// separators of columns, as programs write them in different countries.
+// csvSeparators lists the column separators that programs use in different
+// locales.
 var csvSeparators = []rune{',', ';', '\t'}
 
-// table tells whether a file that begins like this is one; nil: it is not.
+// detectCSV returns a parser if a file that begins with start is CSV, and nil
+// otherwise.
 func (r *Reader) detectCSV(start []byte) *csvParser {
 	if end := bytes.LastIndexByte(start, '\n'); end > 0 && len(start) >= sniffSize/2 {
 		start = start[:end+1]
 	}
-	plain := false // it has a line that is an entry as it stands
+	plain := false // some line parses as an entry by itself
 	for line := range bytes.SplitSeq(start[:min(len(start), 4096)], []byte("\n")) {
 		plain = plain || r.scratchCopy().readEntries(string(line), 0, func(*Entry) {}) > 0
 	}
@@ -39,26 +43,29 @@ func (r *Reader) detectCSV(start []byte) *csvParser {
 		rows := t.newRowReader(bytes.NewReader(start))
 		for i := 0; !plain || i < 3 || t.columns != nil; i++ {
 			row, err := rows.Read()
-			if errors.Is(err, io.EOF) || err != nil && rows.InputOffset() >= int64(len(start)) { // the head ends where it ends
+			// The sniffed bytes may end in the middle of a row.
+			if errors.Is(err, io.EOF) || err != nil && rows.InputOffset() >= int64(len(start)) {
 				if quiet == 0 && !plain && len(t.columns) > 1 && len(start) >= sniffSize/2 {
 					quiet = comma
 				}
 			}
 			if err != nil {
-				break // lines of text have quotes where a table has none
+				break // plain log lines have invalid CSV quoting
 			}
 			if t.readRow(row, func(*Entry) {}) > 0 && (!plain || len(t.columns) > 0) {
 				return &csvParser{reader: r, separator: comma}
 			}
 		}
 	}
-	if quiet != 0 { // a proxy that starts has much to say before its first request
+	// A starting proxy can log a lot before its first request.
+	if quiet != 0 {
 		return &csvParser{reader: r, separator: quiet}
 	}
 	return nil
 }
 
-// probe is a reader that counts for nobody.
+// scratchCopy returns a Reader with the same settings for trial parsing. Using
+// it does not affect r's statistics.
 func (r *Reader) scratchCopy() *Reader {
 	names := *r.jsonFields
 	names.usedNames = map[string]string{}
@@ -68,7 +75,9 @@ func (r *Reader) scratchCopy() *Reader {
 func (t *csvParser) newRowReader(from io.Reader) *csv.Reader {
 	rows := csv.NewReader(from)
 	rows.Comma, rows.FieldsPerRecord, rows.ReuseRecord = t.separator, -1, true
-	rows.TrimLeadingSpace = t.separator != '\t' // as people type a table; an empty column between tabs is one
+	// Typed tables have spaces after separators. With tabs, trimming would drop
+	// empty columns.
+	rows.TrimLeadingSpace = t.separator != '\t'
 	return rows
 }
 
@@ -100,7 +109,8 @@ func (t *csvParser) read(name string, from *bufio.Reader, each func(*Entry)) err
 		switch whole := strings.Join(row, string(t.separator)); {
 		case t.readRow(row, each) > 0:
 		case !before && !requestLinePattern.MatchString(whole), isProxyLogLine(strings.Join(row, "")),
-			isProxyLogLine(row[indexesByLength(row)[0]]), slices.Equal(row, t.columns): // a title, and the header
+			// A title or a header row.
+			isProxyLogLine(row[indexesByLength(row)[0]]), slices.Equal(row, t.columns):
 			t.reader.countProxyLogLine()
 		default:
 			t.reader.countUnparsedLine(whole)
@@ -108,7 +118,8 @@ func (t *csvParser) read(name string, from *bufio.Reader, each func(*Entry)) err
 	}
 }
 
-// inColumn hands on the line that stands in one of the columns of a row.
+// readLineFromColumns looks for a whole log line in the columns of row, longest
+// first, and calls each for its entries.
 func (r *Reader) readLineFromColumns(row []string, depth int, each func(*Entry)) int {
 	for _, i := range indexesByLength(row) {
 		if strings.ContainsAny(row[i], " {/") {
@@ -120,11 +131,13 @@ func (r *Reader) readLineFromColumns(row []string, depth int, each func(*Entry))
 	return 0
 }
 
-// row hands on the entry of a row: a line in one of its columns, or what the columns say together.
+// readRow calls each for the entry in row, which is either a log line in one
+// column or is spread over the columns. It returns the number of entries.
 func (t *csvParser) readRow(row []string, each func(*Entry)) int {
 	for i, cell := range row {
 		row[i] = strings.TrimSpace(cell)
-		if text := ""; strings.HasPrefix(cell, `"`) && json.Unmarshal([]byte(cell), &text) == nil { // Datadog writes its texts as JSON does
+		// Datadog writes strings as JSON.
+		if text := ""; strings.HasPrefix(cell, `"`) && json.Unmarshal([]byte(cell), &text) == nil {
 			row[i] = text
 		}
 	}
@@ -146,7 +159,8 @@ func (t *csvParser) readRow(row []string, each func(*Entry)) int {
 	return t.reader.readJSONValue(object, 0, each)
 }
 
-// isHeader knows a row by its names: a header has those of a request, or a name for the column with the line.
+// isHeader reports whether row is a header row, that is, whether it names a
+// request field or a column that holds the log line.
 func (t *csvParser) isHeader(row []string) bool {
 	return slices.ContainsFunc(row, func(name string) bool {
 		plain := normalizeKey(name)
@@ -159,12 +173,13 @@ func (t *csvParser) isHeader(row []string) bool {
 	})
 }
 
-// steps takes the name of a column apart. Kibana has a field once more as a keyword, and Google quotes names that have dots.
+// splitColumnName splits a column name at its dots. It removes Kibana's
+// ".keyword" suffix and the quotes that Google puts around names with dots.
 func splitColumnName(column string) []string {
 	return strings.Split(strings.TrimSuffix(strings.ReplaceAll(column, `"`, ""), ".keyword"), ".")
 }
 
-// put sets a value where a name with dots leads.
+// setNested stores value in object under the nested keys in path.
 func setNested(object map[string]any, path []string, value string) {
 	for len(path) > 1 {
 		next, ok := object[path[0]].(map[string]any)
@@ -177,7 +192,8 @@ func setNested(object map[string]any, path []string, value string) {
 	object[path[0]] = value
 }
 
-// byLength are the indexes of a row, the longest text first.
+// indexesByLength returns the indexes of row, ordered from the longest string
+// to the shortest.
 func indexesByLength(row []string) []int {
 	out := make([]int, len(row))
 	for i := range out {
@@ -187,7 +203,9 @@ func indexesByLength(row []string) []int {
 	return out
 }
 
-// boundedReader ends a row that does not: a quote that nobody closes would take the rest of the file into memory.
+// A rowLimitReader limits the number of bytes that are read for one CSV row.
+// Without a limit, an unclosed quote would load the rest of the file into
+// memory.
 type rowLimitReader struct {
 	src       io.Reader
 	remaining int

@@ -12,9 +12,10 @@ import (
 	"unicode/utf8"
 )
 
-// decompress returns a log as UTF-8, whatever was done to it for the disk.
+// decompress returns a reader for the log in r as UTF-8, after undoing gzip or
+// bzip2 compression and UTF-16 encoding.
 func decompress(r *bufio.Reader) (io.Reader, error) {
-	magic, _ := r.Peek(4) //nolint:errcheck // a shorter file is no compressed one
+	magic, _ := r.Peek(4) //nolint:errcheck // a shorter file is not compressed
 	switch {
 	case bytes.HasPrefix(magic, []byte{0x1f, 0x8b}):
 		plain, err := gzip.NewReader(r)
@@ -34,15 +35,18 @@ func decompress(r *bufio.Reader) (io.Reader, error) {
 	return decodeText(r), nil
 }
 
-// decode returns text as UTF-8.
+// decodeText returns a reader that yields the content of r as UTF-8, converting
+// it if it is UTF-16.
 func decodeText(r *bufio.Reader) io.Reader {
-	magic, _ := r.Peek(4) //nolint:errcheck // a shorter file is judged by what it has
+	magic, _ := r.Peek(4) //nolint:errcheck // a shorter file yields fewer bytes
 	switch {
 	case bytes.HasPrefix(magic, []byte{0xff, 0xfe}):
 		return &utf16Reader{src: r, order: binary.LittleEndian}
 	case bytes.HasPrefix(magic, []byte{0xfe, 0xff}):
 		return &utf16Reader{src: r, order: binary.BigEndian}
-	case len(magic) == 4 && magic[1] == 0 && magic[3] == 0 && magic[0] != 0: // without a mark: what is ASCII has every other byte 0
+	case len(magic) == 4 && magic[1] == 0 && magic[3] == 0 && magic[0] != 0:
+		// Without a byte order mark, ASCII text is recognized by its
+		// alternating zero bytes.
 		return &utf16Reader{src: r, order: binary.LittleEndian}
 	case len(magic) == 4 && magic[0] == 0 && magic[2] == 0 && magic[1] != 0:
 		return &utf16Reader{src: r, order: binary.BigEndian}
@@ -50,12 +54,13 @@ func decodeText(r *bufio.Reader) io.Reader {
 	return r
 }
 
-// utf16Reader reads UTF-16 as UTF-8: what PowerShell writes with ">".
+// A utf16Reader converts UTF-16 to UTF-8. PowerShell writes UTF-16 when output
+// is redirected with ">".
 type utf16Reader struct {
 	src           *bufio.Reader
 	order         binary.ByteOrder
-	buffered      []byte // not handed on yet
-	highSurrogate rune   // the first of a surrogate pair, or 0
+	buffered      []byte // converted but not yet returned
+	highSurrogate rune   // first half of a surrogate pair, or 0
 }
 
 func (u *utf16Reader) Read(p []byte) (int, error) {
@@ -81,7 +86,8 @@ func (u *utf16Reader) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// oldMac reads a file whose lines end in CR alone, as spreadsheets save one for a Macintosh.
+// A crToLFReader replaces each CR with LF. Spreadsheets use bare CR line
+// endings when they save in the Macintosh format.
 type crToLFReader struct{ src io.Reader }
 
 func (o *crToLFReader) Read(p []byte) (int, error) {

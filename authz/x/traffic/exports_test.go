@@ -11,7 +11,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/traffic"
 )
 
-// quoted is a line as a table has it in one of its columns.
+// csvQuote quotes line for use as a CSV column.
 func csvQuote(line string) string { return `"` + strings.ReplaceAll(line, `"`, `""`) + `"` }
 
 func toJSON(t *testing.T, v any) string {
@@ -34,7 +34,8 @@ func gzipString(t *testing.T, log string) string {
 	return b.String()
 }
 
-// Two requests as people get them from where they look at logs.
+// TestReadLogServiceExports verifies that the same two requests are read from
+// the export formats of common log services.
 func TestReadLogServiceExports(t *testing.T) {
 	other := strings.NewReplacer("GET /cart/1?x=1", "POST /pay").Replace(istioLogLine)
 	type object = map[string]any
@@ -234,7 +235,9 @@ func TestReadLogServiceExports(t *testing.T) {
 	}
 }
 
-// What a ztunnel logs is connections, with both identities. The client's ztunnel logs the same once more.
+// TestReadZtunnelLog verifies that ztunnel's log is read as connections with
+// the client's identity, and that the duplicate line from the client's ztunnel
+// is skipped.
 func TestReadZtunnelLog(t *testing.T) {
 	const line = `2026-05-04T09:59:05.028709Z	info	access	connection complete	src.addr=10.244.1.12:60059 src.workload="curl-7656cf8794-r7zb9" src.namespace="default" src.identity="spiffe://cluster.local/ns/default/sa/curl" dst.addr=10.244.1.10:15008 dst.hbone_addr="10.244.1.10:9080" dst.service="cart.shop.svc.cluster.local" dst.workload="cart-1" dst.identity="spiffe://cluster.local/ns/shop/sa/cart" direction="inbound" bytes_sent=175 duration="1ms"`
 	const same = `{"level":"info","scope":"access","message":"connection complete","src.addr":"10.244.1.12:60059","src.identity":"spiffe://cluster.local/ns/default/sa/curl","dst.addr":"10.244.1.10:15008","dst.hbone_addr":"10.244.1.10:9080","dst.service":"cart.shop.svc.cluster.local","direction":"inbound"}`
@@ -254,7 +257,8 @@ func TestReadZtunnelLog(t *testing.T) {
 	}
 }
 
-// A ztunnel's log comes by the same ways as any other.
+// TestReadZtunnelLogExports verifies that ztunnel's log is recognized in the
+// same export formats as other logs.
 func TestReadZtunnelLogExports(t *testing.T) {
 	const line = "2026-05-04T09:59:05Z\tinfo\taccess\tconnection complete\t" +
 		`src.addr=10.0.0.1:1 src.identity="spiffe://td/ns/a/sa/b" dst.hbone_addr=10.0.0.2:9080 direction="inbound"`
@@ -272,7 +276,9 @@ func TestReadZtunnelLogExports(t *testing.T) {
 	}
 }
 
-// One line of JSON may have thousands of a log. Each that is not understood counts, and the proxy's own do not.
+// TestUnparsedLinesInJSONAreCounted verifies that each unparsable log line
+// within a JSON value is counted, since one value can hold thousands of lines.
+// Lines of the proxy's own log are counted separately.
 func TestUnparsedLinesInJSONAreCounted(t *testing.T) {
 	type object = map[string]any
 	const own, odd = "2026-12-20T09:00:00.1Z\tinfo\txdsproxy\tconnected", "DELETE /admin HTTP/1.1 200"
@@ -296,7 +302,9 @@ func TestUnparsedLinesInJSONAreCounted(t *testing.T) {
 	}
 }
 
-// The host beside a request is the machine on which it was collected.
+// TestCollectorHostIsIgnored verifies that a "host" key outside of the
+// request's object is not used as the request's host. It names the machine on
+// which the log was collected.
 func TestCollectorHostIsIgnored(t *testing.T) {
 	if all, _ := readLog(t, traffic.Options{}, `{"host":"node-1","http":{"method":"GET","path":"/"}}`); len(all) != 1 ||
 		all[0].KnownFields&traffic.Host != 0 {
@@ -304,7 +312,8 @@ func TestCollectorHostIsIgnored(t *testing.T) {
 	}
 }
 
-// What does not have the form of its field is not understood, and is shown.
+// TestMalformedFieldsAreUnparsed verifies that a line with an invalid value for
+// a field is counted as unparsed and kept as an example.
 func TestMalformedFieldsAreUnparsed(t *testing.T) {
 	for _, line := range []string{
 		strings.Replace(istioLogLine, "GET /", `""GET /`, 1),
@@ -321,7 +330,8 @@ func TestMalformedFieldsAreUnparsed(t *testing.T) {
 	}
 }
 
-// A quote that nobody closes does not take the rest of the file with it.
+// TestUnclosedCSVQuoteIsAnError verifies that an unclosed quote does not
+// consume the rest of the file.
 func TestUnclosedCSVQuoteIsAnError(t *testing.T) {
 	r, err := traffic.NewReader(traffic.Options{})
 	if err != nil {
@@ -334,7 +344,9 @@ func TestUnclosedCSVQuoteIsAnError(t *testing.T) {
 	}
 }
 
-// Pages that a scanner has asked for are no resource with many names, however often it has come.
+// TestScannerTrafficIsNotAllowed verifies that the pages that a scanner
+// requests are not collapsed into a wildcard path, even if the scanner runs
+// repeatedly.
 func TestScannerTrafficIsNotAllowed(t *testing.T) {
 	var s traffic.PolicyGenerator
 	add := func(path string, times int) {
@@ -353,7 +365,8 @@ func TestScannerTrafficIsNotAllowed(t *testing.T) {
 		add(fmt.Sprintf("/%d", i), 1)
 		add(fmt.Sprintf("/dir%d/", i), 2)
 		add(fmt.Sprintf("/admin/page%d.html", i), 1)
-		add(fmt.Sprintf("/fruit/%c%c", 'a'+i/26, 'a'+i%26), 3) // what a shop sells is asked for again
+		// Real products are requested repeatedly.
+		add(fmt.Sprintf("/fruit/%c%c", 'a'+i/26, 'a'+i%26), 3)
 	}
 	var paths []string
 	for _, op := range s.Policies()[0].Rules[0].Operations {
@@ -364,7 +377,8 @@ func TestScannerTrafficIsNotAllowed(t *testing.T) {
 	}
 }
 
-// Operators have several names, digits in them, and arguments with percent signs.
+// TestFormatOperatorSyntax verifies that formats can use operator aliases,
+// operator names with digits, and arguments that contain percent signs.
 func TestFormatOperatorSyntax(t *testing.T) {
 	o := traffic.Options{
 		Format: `%START_TIME(%s.%3f)% %REQUEST_HEADER(:METHOD)% %REQ_WITHOUT_QUERY(:PATH)% %RESPONSE_CODE% %DOWNSTREAM_PEER_FINGERPRINT_256% "%REQUEST_HEADER(X-NOTE):20%" ` +
@@ -381,7 +395,8 @@ func TestFormatOperatorSyntax(t *testing.T) {
 	}
 }
 
-// Formats in which what stands between the operators does not tell where they end.
+// TestFormatsWithAmbiguousSeparators verifies formats in which the separators
+// do not show where the fields end.
 func TestFormatsWithAmbiguousSeparators(t *testing.T) {
 	const request = "%REQ(:METHOD)% %REQ(:PATH)% %REQ(:AUTHORITY)%"
 	for format, line := range map[string]string{

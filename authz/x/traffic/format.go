@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// logField is what a part of a log line says.
+// A logField identifies the meaning of a value in a log line.
 type logField uint8
 
 const (
@@ -30,7 +30,8 @@ const (
 	fieldDetails
 )
 
-// Istio's default text format (pkg/config/mesh: EnvoyTextLogFormat), and Envoy's own.
+// IstioFormat is Istio's default text access log format (EnvoyTextLogFormat in
+// pkg/config/mesh). EnvoyFormat is Envoy's default.
 const (
 	IstioFormat = `[%START_TIME%] "%REQ(:METHOD)% %REQ(X-ENVOY-ORIGINAL-PATH?:PATH)% %PROTOCOL%" %RESPONSE_CODE% %RESPONSE_FLAGS% %RESPONSE_CODE_DETAILS% ` +
 		`%CONNECTION_TERMINATION_DETAILS% "%UPSTREAM_TRANSPORT_FAILURE_REASON%" %BYTES_RECEIVED% %BYTES_SENT% %DURATION% %RESP(X-ENVOY-UPSTREAM-SERVICE-TIME)% ` +
@@ -40,23 +41,32 @@ const (
 		`%DURATION% %RESP(X-ENVOY-UPSTREAM-SERVICE-TIME)% "%REQ(X-FORWARDED-FOR)%" "%REQ(USER-AGENT)%" "%REQ(X-REQUEST-ID)%" "%REQ(:AUTHORITY)%" "%UPSTREAM_HOST%"`
 )
 
-// Format is a text format, ready to read lines of it.
+// A Format is a parsed text access log format that can be used to parse log
+// lines.
 type Format struct {
-	literals      []string // before each field, and after the last
-	fields        []logField
-	maxLengths    []int // of each field, at which Envoy cuts it off; 0: none
-	freeTextIndex int   // the field that may hold anything, quotes too: a header of the client's. -1: none
-	// pattern reads a line by the forms of its fields, which is slower. It is for when what stands between them does not tell where they end.
+	literals   []string // before each field, and after the last
+	fields     []logField
+	maxLengths []int // Envoy's truncation length; 0 for none
+	// freeTextIndex is the index of the field that holds a client-controlled
+	// header and so can contain anything, including quotes. It is -1 if there
+	// is no such field.
+	freeTextIndex int
+	// pattern parses a line by the syntax of its fields, which is slower than
+	// splitting it. It is needed if the separators do not show where the fields
+	// end.
 	pattern      *regexp.Regexp
-	needsPattern bool // that is so for any line
+	needsPattern bool // separators are never sufficient
 }
 
-// operator is one of Envoy's, or %% for a percent sign. An argument may have parentheses and percent signs in it.
+// operatorPattern matches an Envoy command operator, or %% for a literal
+// percent sign. An operator's argument may contain parentheses and percent
+// signs.
 var operatorPattern = regexp.MustCompile(`%%|%([A-Z][A-Z0-9_]*)(?:\((.*?)\))?(?::(\d+))?%`)
 
-// ParseFormat reads a format string of Envoy's.
+// ParseFormat parses an Envoy access log format string.
 func ParseFormat(text string) (*Format, error) {
-	text = strings.TrimSpace(strings.NewReplacer(`\n`, "\n", `\t`, "\t", `\"`, `"`).Replace(text)) // as it stands in a quoted text of YAML
+	// Undo the escapes of a quoted YAML string.
+	text = strings.TrimSpace(strings.NewReplacer(`\n`, "\n", `\t`, "\t", `\"`, `"`).Replace(text))
 	f := &Format{freeTextIndex: -1}
 	var forms []string
 	at, literal := 0, ""
@@ -71,15 +81,16 @@ func ParseFormat(text string) (*Format, error) {
 			argument = strings.ToLower(text[m[4]:m[5]])
 		}
 		if m[6] >= 0 {
-			limit, _ = strconv.Atoi(text[m[6]:m[7]]) //nolint:errcheck // a number too large is no limit
+			limit, _ = strconv.Atoi(text[m[6]:m[7]]) //nolint:errcheck // an overflowing number is no limit
 		}
-		if name == "REQUEST_HEADER" || name == "REQ_WITHOUT_QUERY" { // its other names
+		if name == "REQUEST_HEADER" || name == "REQ_WITHOUT_QUERY" { // aliases of REQ
 			name = "REQ"
 		}
 		field := fieldForOperator(name, argument)
 		if literal == "" && len(f.fields) > 0 {
 			if before := f.fields[len(f.fields)-1]; field != fieldPath &&
-				(field != fieldOther || before != fieldOther) { // a path begins with its slash
+				// A path is delimited by its leading slash.
+				(field != fieldOther || before != fieldOther) {
 				return nil, fmt.Errorf("cannot parse logs in this format: there is no separator between %s and the "+
 					"previous operator", text[m[0]:m[1]])
 			}
@@ -155,7 +166,8 @@ func fieldForOperator(name, argument string) logField {
 	return fieldOther
 }
 
-// read takes a line apart, before which may stand what a runtime or kubectl writes.
+// parseLine parses line into e and reports whether the line has the format f.
+// The line may start with a prefix added by a container runtime or kubectl.
 func (f *Format) parseLine(line string, e *Entry) bool {
 	at := strings.Index(line, f.literals[0])
 	if at < 0 {
@@ -168,7 +180,9 @@ func (f *Format) parseLine(line string, e *Entry) bool {
 	return f.pattern != nil && f.parseByPattern(line, e)
 }
 
-// take gives an entry the value of a field. One that Envoy may have cut off is another path, or another client.
+// setField stores value, the i-th field of a line, in e. If Envoy may have
+// truncated a path, host or identity, the entry is marked as malformed, because
+// the value would denote a different path or client.
 func (f *Format) setField(e *Entry, i int, value string) {
 	field := f.fields[i]
 	if f.maxLengths[i] > 0 && len(value) >= f.maxLengths[i] &&
@@ -178,8 +192,10 @@ func (f *Format) setField(e *Entry, i int, value string) {
 	e.setField(field, value)
 }
 
-// split takes a line apart: from the front up to the field that may hold anything, and from the end back to it. So a client's header with quotes in it
-// cannot pass for the fields after it.
+// parseBySeparators parses line into e by splitting it at the format's
+// literals. It works from the start up to the free-text field, and from the end
+// back to that field. A client-controlled header that contains quotes therefore
+// cannot forge the fields after it.
 func (f *Format) parseBySeparators(line string, e *Entry) bool {
 	rest, ok := strings.CutPrefix(line, f.literals[0])
 	if !ok {

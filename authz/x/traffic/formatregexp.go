@@ -5,16 +5,19 @@ import (
 	"strings"
 )
 
-// Some operators write spaces, as a date or the subject of a certificate does, and people put no quotes around them. Such a line is taken apart by what its
-// other fields look like.
+// anyTextExpr matches a value that may contain spaces, such as a date or a
+// certificate subject. Formats often leave such values unquoted, so the line
+// must be parsed by the syntax of its other fields.
 
 const anyTextExpr = `.*?`
 
-// wordy are the operators whose values may have spaces.
+// spacedOperatorPattern matches the names of operators whose values may contain
+// spaces.
 var spacedOperatorPattern = regexp.MustCompile(
 	`TIME$|TIME_LOCAL$|_V_START$|_V_END$|SUBJECT|ISSUER|REASON|METADATA|FILTER_STATE|CEL$|^REQ$|^RESP$|HEADER$|TRAILER$|ENVIRONMENT|BODY|QUERY_PARAM`)
 
-// formOf is a regular expression for the values of an operator.
+// fieldExpr returns a regular expression for the values of the named operator,
+// which represents field.
 func fieldExpr(field logField, name string) string {
 	switch field {
 	case fieldMethod:
@@ -43,7 +46,9 @@ func (f *Format) compilePattern(forms []string) (*regexp.Regexp, error) {
 	b.WriteString(`^(?:.*? )??`)
 	for i, form := range forms {
 		if i == f.freeTextIndex {
-			form = `.*` // as much as it can, so that a client's header cannot pass for the fields after it
+			// Match greedily, so that a client-controlled header cannot forge
+			// the fields after it.
+			form = `.*`
 		}
 		b.WriteString(regexp.QuoteMeta(f.literals[i]) + "(" + form + ")")
 	}

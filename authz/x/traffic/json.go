@@ -7,8 +7,10 @@ import (
 	"strings"
 )
 
-// keys are the names under which JSON logs have a field, the surest first: those of Istio's default JSON format, and what people configure. They are compared
-// without case and punctuation, and with the names of the objects around them.
+// jsonFieldNames lists the keys under which JSON logs store each field,
+// starting with the most reliable. They include the keys of Istio's default
+// JSON format and commonly configured ones. Keys are compared without case and
+// punctuation, and are prefixed with the keys of their enclosing objects.
 var jsonFieldNames = map[logField][]string{
 	fieldMethod: {
 		"method", "requestmethod", "httpmethod", "reqmethod", "verb", "httprequestmethod", "httprequestrequestmethod",
@@ -41,7 +43,8 @@ var jsonFieldNames = map[logField][]string{
 	fieldDetails: {"responsecodedetails", "details", "connectionterminationdetails", "closed"},
 }
 
-// wrappers are objects in which collectors put a whole entry, and inner are texts that hold a whole line.
+// wrapperKeys lists the keys of objects in which log collectors wrap a whole
+// entry. embeddedLineKeys lists the keys of strings that hold a whole log line.
 var (
 	wrapperKeys = []string{
 		"jsonpayload", "log", "message", "msg", "accesslog", "attributes", "body", "fields", "source", "data", "event",
@@ -52,7 +55,7 @@ var (
 	}
 )
 
-// fieldNames are what --field calls a field.
+// fieldsByFlagName maps the names that the --field flag accepts to log fields.
 var fieldsByFlagName = map[string]logField{
 	"method": fieldMethod, "path": fieldPath, "host": fieldHost, "identity": fieldIdentity, "address": fieldRemoteAddr,
 	"destination": fieldLocalAddr, "cluster": fieldCluster, "status": fieldStatus,
@@ -63,11 +66,13 @@ type rankedField struct {
 	rank  int
 }
 
-// jsonNames finds fields by their names. It keeps which names were used.
+// A jsonFieldMapper maps the keys of JSON log entries to log fields, and
+// records which keys it has used.
 type jsonFieldMapper struct {
-	fieldsByName map[string]rankedField // by plain name
-	usedNames    map[string]string      // name in the log → field, for people
-	// longest is the longest text of the object that was read last.
+	fieldsByName map[string]rankedField // by normalized key
+	usedNames    map[string]string      // key in the log to field name, for display
+	// longestString is the longest string value in the most recently parsed
+	// object.
 	longestString string
 }
 
@@ -105,10 +110,12 @@ type fieldCandidate struct {
 	rank       int
 	name       string
 	value      string
-	parentPath string // the names of the objects around it
+	parentPath string // keys of the enclosing objects
 }
 
-// read takes an object apart. Text is a line in one of its strings, for the caller to read; "" if there is none.
+// parseObject parses a JSON object into e and reports whether the object is a
+// log entry. If it is not, text is a string value that may hold a log line for
+// the caller to parse, or "" if there is none.
 func (n *jsonFieldMapper) parseObject(object map[string]any, e *Entry) (ok bool, text string) {
 	all := map[logField]fieldCandidate{}
 	n.longestString = ""
@@ -119,12 +126,14 @@ func (n *jsonFieldMapper) parseObject(object map[string]any, e *Entry) (ok bool,
 	method, hasMethod := all[fieldMethod]
 	path, hasPath := all[fieldPath]
 	if _, has := all[fieldCluster]; !has &&
-		(!hasPath || !hasMethod && path.rank > 0 && requestLinePattern.MatchString(n.longestString)) { // a collector has the path of the file
-		return false, n.longestString // people give a column whatever name
+		// A collector's "path" key is the path of the log file.
+		(!hasPath || !hasMethod && path.rank > 0 && requestLinePattern.MatchString(n.longestString)) {
+		return false, n.longestString // the line can be under any key
 	}
 	if host := all[fieldHost]; host.rank > 0 &&
 		normalizeKey(strings.TrimPrefix(host.name, host.parentPath)) == "host" && host.parentPath != method.parentPath {
-		delete(all, fieldHost) // it is the machine on which the collector ran
+		// It is the host on which the collector ran.
+		delete(all, fieldHost)
 	}
 	for f := fieldMethod; f <= fieldDetails; f++ {
 		if v, has := all[f]; has {
@@ -142,7 +151,7 @@ func (n *jsonFieldMapper) collectCandidates(
 ) {
 	for name, value := range object {
 		key, whole := plain+normalizeKey(name), full+name
-		if list, ok := value.([]any); ok && len(list) == 1 { // Elasticsearch's fields are lists
+		if list, ok := value.([]any); ok && len(list) == 1 { // Elasticsearch wraps fields in lists
 			value = list[0]
 		}
 		switch v := value.(type) {
@@ -179,10 +188,10 @@ func (n *jsonFieldMapper) addCandidate(key, within, name, value string, into map
 		return // another tool's principal
 	}
 	if _, err := strconv.ParseUint(value, 10, 16); p.rank > 0 && p.field == fieldStatus && err != nil {
-		return // how bad it is
+		return // a severity, not an HTTP status
 	}
 	if p.rank > 0 && p.field == fieldCluster && strings.Count(value, "|") != 3 {
-		return // the name of a Kubernetes cluster, or of a route
+		return // a Kubernetes cluster or route name
 	}
 	if p.rank > 0 && (p.field == fieldRemoteAddr || p.field == fieldLocalAddr || p.field == fieldDirectRemoteAddr) {
 		if _, ok := new(Entry).parseAddress(value); !ok {

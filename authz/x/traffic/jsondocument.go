@@ -7,8 +7,10 @@ import (
 	"io"
 )
 
-// isDocument knows JSON that is no line a value: with an object on several lines, as jq and editors write it, so that its first line ends in a bracket that
-// opens; or all in one long line, as log services answer.
+// isJSONDocument reports whether a file that begins with start is JSON that
+// does not have one value per line. It is either indented, as jq and editors
+// write it, so that the first line ends in an opening bracket, or one very long
+// line, as log services return it.
 func isJSONDocument(start []byte) bool {
 	start = bytes.TrimLeft(start, " \t\r\n")
 	if len(start) == 0 || start[0] != '[' && start[0] != '{' {
@@ -20,10 +22,12 @@ func isJSONDocument(start []byte) bool {
 		!more && len(start) > sniffSize/2
 }
 
-// compacted reads indented JSON as a line for each object: of an array for each of its elements.
+// A jsonLinesReader converts a JSON document to JSON Lines. It emits one line
+// for each top-level value or, for a top-level array, one line for each
+// element.
 type jsonLinesReader struct {
 	decoder  *json.Decoder
-	inArray  bool // an array
+	inArray  bool // inside a top-level array
 	buffered bytes.Buffer
 }
 
@@ -39,7 +43,7 @@ func (c *jsonLinesReader) Read(p []byte) (int, error) {
 func (c *jsonLinesReader) next() error {
 	if c.inArray && !c.decoder.More() {
 		c.inArray = false
-		_, err := c.decoder.Token() // the end of the array
+		_, err := c.decoder.Token() // the closing bracket
 		return toUnexpectedEOF(err)
 	}
 	var value json.RawMessage
@@ -61,7 +65,7 @@ func (c *jsonLinesReader) next() error {
 	return c.buffered.WriteByte('\n')
 }
 
-// peek is the first byte of the next value.
+// peek returns the first byte of the next value without consuming it.
 func (c *jsonLinesReader) peek() (byte, error) {
 	if !c.decoder.More() {
 		return 0, io.EOF
@@ -77,7 +81,8 @@ func (c *jsonLinesReader) peek() (byte, error) {
 	return rest[0], nil
 }
 
-// unfinished is the end of a file within a value.
+// toUnexpectedEOF converts io.EOF to io.ErrUnexpectedEOF, for input that ends
+// within a value.
 func toUnexpectedEOF(err error) error {
 	if errors.Is(err, io.EOF) {
 		return io.ErrUnexpectedEOF

@@ -7,7 +7,9 @@ import (
 	"strings"
 )
 
-// jsonIn returns the JSON value that stands in a line: before it may be a time and labels, and after it the comma of an array.
+// extractJSON returns the JSON value contained in a line. The value may be
+// preceded by a timestamp and labels, and followed by the comma of an enclosing
+// array.
 func extractJSON(text string) (value any, ok bool) {
 	if strings.HasPrefix(text, "[") && json.Unmarshal([]byte(text), &value) == nil {
 		return value, true
@@ -19,7 +21,9 @@ func extractJSON(text string) (value any, ok bool) {
 	return value, json.Unmarshal([]byte(text[at:end+1]), &value) == nil
 }
 
-// objectBegins finds the first brace that a name in quotes follows; -1 if there is none. Loki's logcli writes labels before a line, as {app="waypoint"} or {}.
+// findObjectStart returns the index of the first opening brace that is followed
+// by a quoted key, or -1 if there is none. This skips the labels that Loki's
+// logcli prints before a line, such as {app="waypoint"} or {}.
 func findObjectStart(text string) int {
 	for rest := text; ; {
 		var found bool
@@ -32,8 +36,11 @@ func findObjectStart(text string) int {
 	}
 }
 
-// value hands on the entries of a JSON value. An object is an entry, or has a line in it, or lists of either, as the answers of log services do: events of
-// `aws logs filter-log-events`, hits of Elasticsearch, results of Splunk, and Loki's values, in which each line stands behind its time.
+// readJSONValue calls each for every log entry in the JSON value v and returns
+// their number. An object can be an entry, contain a log line, or contain lists
+// of either. Log services return such lists: the events of `aws logs
+// filter-log-events`, Elasticsearch hits, Splunk results, and Loki values, in
+// which each line follows its timestamp.
 func (r *Reader) readJSONValue(v any, depth int, each func(*Entry)) (n int) {
 	if depth > maxNestingDepth {
 		return 0
@@ -46,7 +53,9 @@ func (r *Reader) readJSONValue(v any, depth int, each func(*Entry)) (n int) {
 		if fields := findZtunnelObject(v, 0); fields != nil {
 			return r.readZtunnelConnection(fields, each)
 		}
-		if raw := splunkRawLine(v); raw != "" { // the fields that Splunk has made of it are beside its own, such as the host that it came from
+		// Prefer the raw line, because Splunk mixes the extracted fields with
+		// its own, such as the source host.
+		if raw := splunkRawLine(v); raw != "" {
 			if n = r.readEntries(raw, depth+1, each); n > 0 {
 				return n
 			}
@@ -76,7 +85,8 @@ func (r *Reader) readJSONValue(v any, depth int, each func(*Entry)) (n int) {
 	return n
 }
 
-// rawOf is the line of one of Splunk's results.
+// splunkRawLine returns the original log line of a Splunk result, or "" if v is
+// not such a result.
 func splunkRawLine(v map[string]any) string {
 	if result, ok := v["result"].(map[string]any); ok {
 		v = result
@@ -85,7 +95,8 @@ func splunkRawLine(v map[string]any) string {
 	return raw
 }
 
-// under hands on a request that a collector has put under a name of its own, such as log_processed.
+// readNestedObject looks for a request that a collector has stored under a
+// custom key of v, such as log_processed, and passes it to each.
 func (r *Reader) readNestedObject(v map[string]any, depth int, each func(*Entry)) int {
 	for _, key := range slices.Sorted(maps.Keys(v)) {
 		inner, ok := v[key].(map[string]any)
@@ -103,7 +114,9 @@ func (r *Reader) readNestedObject(v map[string]any, depth int, each func(*Entry)
 	return 0
 }
 
-// lists hands on what stands in lists, however deep these are in objects. An object beside them is none of its own: it says what the answer is about.
+// readNestedLists calls each for the log entries in all lists within v, at any
+// depth. Objects outside of lists are not treated as entries, because they
+// describe the log service's response.
 func (r *Reader) readNestedLists(v any, depth int, each func(*Entry)) (n int) {
 	if depth > maxNestingDepth {
 		return 0
@@ -127,7 +140,7 @@ func (r *Reader) readNestedLists(v any, depth int, each func(*Entry)) (n int) {
 				missed = append(missed, one)
 			}
 		}
-		if n > 0 { // it is a list of lines, and not of tags or shards
+		if n > 0 { // a list of lines, not of tags or shards
 			for _, one := range missed {
 				r.countUnparsedElement(one)
 			}
@@ -136,7 +149,9 @@ func (r *Reader) readNestedLists(v any, depth int, each func(*Entry)) (n int) {
 	return n
 }
 
-// element hands on what stands at one place of a list: a line, an object, or a row with a line in it, as Loki has it behind its time.
+// readListElement calls each for the log entries in one list element. The
+// element can be a line, an object, or a row that contains a line, such as
+// Loki's pair of timestamp and line.
 func (r *Reader) readListElement(v any, depth int, each func(*Entry)) int {
 	if line, ok := v.(string); ok {
 		return r.readEntries(line, depth, each)
@@ -147,7 +162,7 @@ func (r *Reader) readListElement(v any, depth int, each func(*Entry)) int {
 	return r.readJSONValue(v, depth, each)
 }
 
-// textsOf are the texts of a list; none for anything else.
+// stringElements returns the strings in the list v, or nil if v is not a list.
 func stringElements(v any) []string {
 	list, _ := v.([]any)
 	var out []string
@@ -159,10 +174,11 @@ func stringElements(v any) []string {
 	return out
 }
 
-// missed counts what stands among entries and is none.
+// countUnparsedElement updates the statistics for v, an element of a list of
+// log entries that is not itself an entry.
 func (r *Reader) countUnparsedElement(v any) {
 	object, _ := v.(map[string]any)
-	if lines, ok := object["values"].([]any); ok { // a stream of Loki's
+	if lines, ok := object["values"].([]any); ok { // a Loki stream
 		for _, one := range lines {
 			r.countUnparsedElement(one)
 		}
@@ -176,7 +192,7 @@ func (r *Reader) countUnparsedElement(v any) {
 		r.countNonEntry(line)
 		return
 	}
-	whole, _ := json.Marshal(v) //nolint:errcheck // it was JSON
+	whole, _ := json.Marshal(v) //nolint:errcheck // v was decoded from JSON
 	if _, line = r.jsonFields.parseObject(object, new(Entry)); !strings.Contains(line, " ") ||
 		isProxyLogLine(string(whole)) {
 		line = string(whole)
@@ -184,8 +200,9 @@ func (r *Reader) countUnparsedElement(v any) {
 	r.countNonEntry(line)
 }
 
-// cells makes an object of a list of cells that each name their column, as `aws logs get-query-results` writes a row and OpenTelemetry the attributes of a record;
-// nil for any other list.
+// cellsToObject converts a list of name and value cells to an object. `aws logs
+// get-query-results` writes rows in this form, and OpenTelemetry uses it for
+// the attributes of a record. The result is nil for any other list.
 func cellsToObject(list []any) map[string]any {
 	out := map[string]any{}
 	for _, one := range list {

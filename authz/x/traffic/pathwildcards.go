@@ -6,17 +6,20 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 )
 
-// wild stands for one segment of a path, as in AuthorizationPolicy.
+// segmentWildcard matches one path segment, as in an AuthorizationPolicy.
 const segmentWildcard = "{*}"
 
-// normal is the path as policies see it in a mesh with default settings, without its query. ok is false for one that a proxy refuses.
+// normalizePath returns path without its query, as policies see it in a mesh
+// with default normalization. It returns false if a proxy would reject the
+// path.
 func normalizePath(path string) (string, bool) {
 	path, _, ok := pathnorm.Normalize(pathnorm.StripFragment(path), pathnorm.Base)
 	path, _, _ = strings.Cut(path, "?")
 	return path, ok
 }
 
-// fold puts a wildcard in the place of each segment that names one thing of many: a number, a UUID, a hash, a date.
+// wildcardIDs replaces each segment of path that looks like an identifier, such
+// as a number, UUID, hash or date, with a wildcard.
 func wildcardIDs(path string) string {
 	segments := strings.Split(path, "/")
 	changed := false
@@ -31,8 +34,10 @@ func wildcardIDs(path string) string {
 	return strings.Join(segments, "/")
 }
 
-// foldThings is fold for a policy, in which a wildcard lets in whatever else may stand there. So it leaves pages as they are, and what stands alone behind the first
-// slash: /{*} is every page of a server.
+// wildcardIDsForPolicy is a stricter form of wildcardIDs for generated
+// policies, in which a wildcard allows any other value of the segment. It does
+// not replace page names, or the only segment of a path, because /{*} would
+// allow every top-level page of the server.
 func wildcardIDsForPolicy(path string) string {
 	segments := strings.Split(path, "/")
 	for i, s := range segments {
@@ -43,22 +48,27 @@ func wildcardIDsForPolicy(path string) string {
 	return strings.Join(segments, "/")
 }
 
-// alone tells whether a path has one segment, with or without a slash behind it.
+// isSingleSegment reports whether a path, split at its slashes into segments,
+// has only one segment, with or without a trailing slash.
 func isSingleSegment(segments []string) bool {
 	return len(segments) == 2 || len(segments) == 3 && segments[2] == ""
 }
 
-// pageEndings are those of scripts, settings and backups: each is a page of its own, and scanners ask for them by the hundred.
+// pageExtensions lists the file extensions of scripts, configuration files and
+// backups. Each such file is a distinct page, and scanners request hundreds of
+// them.
 const pageExtensions = " php php3 php5 phtml asp aspx ashx axd jsp jspx do action cgi pl py rb sh cfm bak old orig " +
 	"swp save sql db zip tar gz tgz rar 7z env ini conf config cfg log yml yaml pem key "
 
-// isPage knows a segment that is not one of the many names of a resource, whatever it has in it.
+// isPageSegment reports whether the path segment s names a specific file and so
+// is never a resource identifier, even if it contains digits.
 func isPageSegment(s string) bool {
 	dot := strings.LastIndexByte(s, '.')
 	return dot >= 0 && (s[0] == '.' || strings.Contains(pageExtensions, " "+strings.ToLower(s[dot+1:])+" "))
 }
 
-// isID tells an identifier from a word. "v1" and "2fa" are words.
+// isIDSegment reports whether the path segment s is an identifier and not a
+// word. For example, "v1" and "2fa" are words.
 func isIDSegment(s string) bool {
 	digits, hex, letters := 0, 0, 0
 	for i := range len(s) {

@@ -8,7 +8,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// service returns the Service or ServiceEntry from the input, or nil.
+// service returns the Service or ServiceEntry o from the input, or nil if it is
+// missing.
 func (s *PolicyGenerator) service(o istio.Object) *istio.Service {
 	if s.Mesh == nil {
 		return nil
@@ -16,8 +17,9 @@ func (s *PolicyGenerator) service(o istio.Object) *istio.Service {
 	return s.Mesh.Service(o)
 }
 
-// place returns where a rule for e has to be enforced, and the port that the
-// enforcing proxy sees. The port is zero if it is unknown.
+// enforcementPoint returns where a rule for the request e to the Service o must
+// be enforced, and the port that the enforcing proxy sees. The port is zero if
+// it is unknown.
 func (s *PolicyGenerator) enforcementPoint(e *Entry, o istio.Object) (destination, uint16) {
 	svc := s.service(o)
 	// Sidecars and gateways bypass waypoints.
@@ -33,7 +35,8 @@ func (s *PolicyGenerator) enforcementPoint(e *Entry, o istio.Object) (destinatio
 	case e.loggedAtPods && e.dialedPort != 0:
 		return to, e.dialedPort
 	case svc == nil && e.TCP:
-		return to, e.Port // Assume that the pods listen on the Service's port.
+		// Assume that the pods listen on the Service's port.
+		return to, e.Port
 	case svc == nil || e.Port == 0:
 		return to, 0
 	}
@@ -52,7 +55,8 @@ func (s *PolicyGenerator) usesZtunnel(to destination) bool {
 	return to.atPods && s.service(to.Object) != nil && s.Mesh.NamespaceMode(to.Namespace) == istio.Ambient
 }
 
-// hasSeveralPorts reports whether HTTP rules for to need a port to be exact.
+// hasSeveralPorts reports whether the destination to has more than one port, so
+// that its HTTP rules must specify ports to be exact.
 func (s *PolicyGenerator) hasSeveralPorts(to destination) bool {
 	if svc := s.service(to.Object); svc != nil && len(svc.Ports) > 1 {
 		return true
@@ -67,7 +71,8 @@ func (s *PolicyGenerator) hasSeveralPorts(to destination) bool {
 	return len(all) > 1
 }
 
-// portNames formats sorted ports for a rule. It returns nil if one is unknown.
+// formatPorts formats sorted ports for use in a rule. It returns nil if any
+// port is unknown.
 func formatPorts(ports []uint16) (names []string) {
 	if slices.Contains(ports, 0) {
 		return nil

@@ -15,61 +15,77 @@ import (
 	"unicode/utf8"
 )
 
-// Options of a Reader.
+// Options configures a [Reader].
 type Options struct {
-	// Format of text logs, in Envoy's notation; "" knows Istio's default and Envoy's.
+	// Format is the format of text logs, in Envoy's notation. If it is empty,
+	// the default formats of Istio and Envoy are recognized.
 	Format string
-	// Fields say under which name JSON logs have a field: method, path, host, identity, address, destination, cluster or status.
+	// Fields maps a field to the key under which JSON logs store it. The valid
+	// fields are method, path, host, identity, address, destination, cluster
+	// and status.
 	Fields map[string]string
 }
 
-// maxLine is the longest line that is read: a request's head has 60 KiB at most by default, and a log line little of it.
+// maxLineBytes is the maximum length of a log line. Request headers are limited
+// to 60 KiB by default, and a log line contains only a few of them.
 const maxLineBytes = 1 << 20
 
-// maxDocument is the longest value of JSON: answers of log services have thousands of lines in one, and a page of theirs is a few MiB.
+// maxDocumentBytes is the maximum size of a JSON value. A response from a log
+// service holds thousands of lines in one value, and one page of results is a
+// few MiB.
 const maxDocumentBytes = 64 << 20
 
-// headSize is how much of a file is looked at to know its form.
+// sniffSize is the number of bytes at the start of a file that are inspected to
+// detect its format.
 const sniffSize = 1 << 16
 
-// Unread is a line that is no entry.
+// An UnparsedLine is a line that could not be parsed as a log entry.
 type UnparsedLine struct {
 	File string
 	Line int
-	Text string // its beginning
+	Text string // the start of the line
 }
 
-// Stats say what was read.
+// Stats summarizes the input that a [Reader] has read.
 type Stats struct {
 	Lines, Entries int
-	// Others are lines of the proxy's own log, and empty ones.
+	// ProxyLogLines counts empty lines and lines from the proxy's own
+	// application log.
 	ProxyLogLines int
-	// Unread counts the lines that could not be read; Examples has the first of them.
+	// UnparsedLines counts the lines that could not be parsed. UnparsedExamples
+	// holds the first few of them.
 	UnparsedLines    int
 	UnparsedExamples []UnparsedLine
-	// Cut are files that end in the middle, as of a compressed one that was still being written.
+	// TruncatedFiles lists the files that ended unexpectedly, such as a
+	// compressed file that was still being written.
 	TruncatedFiles []string
-	// Routed counts the requests that a route led to another Service than the one they called. Policies are asked about the one that was called.
+	// ReroutedRequests counts the requests that a route sent to a different
+	// Service than the one that the client called. Policies are evaluated for
+	// the Service that was called.
 	ReroutedRequests int
-	// Names are how a JSON log calls the fields, such as `host is "authority"`.
+	// JSONFieldNames describes which keys of a JSON log were used for which
+	// fields, such as `host is "authority"`.
 	JSONFieldNames []string
-	// Windows describe the periods covered by the output of "waypoint authz observe".
+	// Windows describe the periods covered by the output of "waypoint authz
+	// observe".
 	Windows []Window
 }
 
-// Reader reads logs, one after the other.
+// A Reader parses access logs, one file after another, and accumulates
+// statistics about them.
 type Reader struct {
 	Stats        Stats
 	formats      []*Format
 	jsonFields   *jsonFieldMapper
-	servicesByIP map[netip.Addr]string // Services by the address that their clients dial
-	// file and number are those of the line that is being read.
+	servicesByIP map[netip.Addr]string // Service host names by dialed address
+	// file and lineNumber locate the line that is being read.
 	file       string
 	lineNumber int
-	err        error // ends the read
+	err        error // stops the current Read
 }
 
-// NewReader returns an error for an option that cannot be read.
+// NewReader returns a Reader configured by o. It returns an error if o has an
+// invalid format or field name.
 func NewReader(o Options) (*Reader, error) {
 	r := &Reader{servicesByIP: map[netip.Addr]string{}}
 	var err error
@@ -86,28 +102,31 @@ func NewReader(o Options) (*Reader, error) {
 			return nil, err
 		}
 		if o.Format == "" {
-			f.pattern = nil // it would be tried for each line of another kind, and these formats do without
+			// The default formats do not need the slow pattern, which would be
+			// tried for every line of another kind.
+			f.pattern = nil
 		}
 		r.formats = append(r.formats, f)
 	}
 	return r, nil
 }
 
-// Read hands each entry of a log to each, in their order. An entry is good until each returns. The log may be compressed with gzip or bzip2.
+// Read calls each for every entry in log, in order. The entry is valid only
+// until each returns. The log may be compressed with gzip or bzip2.
 func (r *Reader) Read(name string, log io.Reader, each func(*Entry)) error {
 	plain, err := decompress(bufio.NewReaderSize(log, 1<<16))
 	if err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
 	lines := bufio.NewReaderSize(plain, sniffSize)
-	start, _ := lines.Peek(sniffSize) //nolint:errcheck // a shorter file is judged by what it has
+	start, _ := lines.Peek(sniffSize) //nolint:errcheck // a shorter file yields fewer bytes
 	if mark := []byte("\ufeff"); bytes.HasPrefix(start, mark) {
 		start = start[len(mark):]
-		_, _ = lines.Discard(len(mark)) // what has been seen is there
+		_, _ = lines.Discard(len(mark)) // cannot fail: the bytes are buffered
 	}
 	if bytes.IndexByte(start, '\n') < 0 && bytes.IndexByte(start, '\r') >= 0 {
 		lines = bufio.NewReaderSize(&crToLFReader{lines}, sniffSize)
-		start, _ = lines.Peek(sniffSize) //nolint:errcheck // as above
+		start, _ = lines.Peek(sniffSize) //nolint:errcheck // a shorter file yields fewer bytes
 	}
 	limit := maxLineBytes
 	if isJSONDocument(start) {
@@ -138,7 +157,8 @@ func (r *Reader) Read(name string, log io.Reader, each func(*Entry)) error {
 	}
 }
 
-// named tells how a JSON log calls the fields.
+// recordJSONFieldNames sets Stats.JSONFieldNames from the JSON keys used so
+// far.
 func (r *Reader) recordJSONFieldNames() {
 	r.Stats.JSONFieldNames = nil
 	for _, key := range slices.Sorted(maps.Keys(r.jsonFields.usedNames)) {
@@ -149,7 +169,8 @@ func (r *Reader) recordJSONFieldNames() {
 	slices.Sort(r.Stats.JSONFieldNames)
 }
 
-// readLine returns a line without its end. Of one that is too long it returns the beginning.
+// readLine returns the next line without its line ending. If the line is longer
+// than limit, it returns only part of the line and sets tooLong.
 func readLine(r *bufio.Reader, limit int) (line []byte, tooLong bool, err error) {
 	for {
 		part, err := r.ReadSlice('\n')
@@ -174,7 +195,8 @@ func (r *Reader) processLine(name string, number int, raw []byte, tooLong bool, 
 	}
 }
 
-// noEntry counts a line that is the proxy's own, or is not understood.
+// countNonEntry counts a line that is not a log entry, either as a line of the
+// proxy's own log or as unparsed.
 func (r *Reader) countNonEntry(text string) {
 	if isProxyLogLine(text) {
 		r.countProxyLogLine()
@@ -197,10 +219,14 @@ func (r *Reader) countUnparsedLine(text string) {
 	}
 }
 
-// maxDepth is how deep a line may stand in objects, lists and other lines: that of a container in the JSON of a collector in the answer of a log service.
+// maxNestingDepth limits how deeply a log line may be nested in objects, lists
+// and other lines. For example, a container's line can be inside a collector's
+// JSON inside a log service's response.
 const maxNestingDepth = 10
 
-// entries hands on what a line has, and what stands in it: none, one, or the many of a log service's answer.
+// readEntries calls each for every log entry in text and returns their number.
+// A line usually has at most one entry, but a log service's response can have
+// many.
 func (r *Reader) readEntries(text string, depth int, each func(*Entry)) int {
 	text = strings.TrimSpace(text)
 	if depth > maxNestingDepth {
@@ -212,7 +238,8 @@ func (r *Reader) readEntries(text string, depth int, each func(*Entry)) int {
 		}
 	}
 	if fields, ok := parseZtunnelLine(text); ok {
-		if n := r.readZtunnelConnection(fields, each); n > 0 { // else it may stand in JSON, with its quotes escaped
+		// Otherwise the line may be embedded in JSON, with its quotes escaped.
+		if n := r.readZtunnelConnection(fields, each); n > 0 {
 			return n
 		}
 	}
@@ -238,17 +265,22 @@ func (r *Reader) emitEntry(e *Entry, each func(*Entry)) int {
 	return 1
 }
 
-// valid refuses text that is not UTF-8: policies are, and a replaced byte would be another path.
+// isValidUTF8 reports whether the strings in e are valid UTF-8. Policies are
+// UTF-8, and replacing an invalid byte would produce a different path.
 func (e *Entry) isValidUTF8() bool {
 	return utf8.ValidString(e.Path) && utf8.ValidString(e.Method) && utf8.ValidString(e.Host) &&
 		utf8.ValidString(e.Source) && utf8.ValidString(e.Service)
 }
 
-// other is a line of a proxy's own log: istio's agent, Envoy, and gowaypoint as text. Collectors write its tabs as \t, and some exports as spaces.
+// proxyLogPattern matches a line of the application log of Istio's agent, Envoy
+// or gowaypoint, in text format. Collectors write the tabs in such lines as \t,
+// and some exports replace them with spaces.
 var proxyLogPattern = regexp.MustCompile(
 	`(\t|\\t|\dZ +)(debug|info|warn|warning|error|critical|fatal)(\t|\\t| )|(^|")\[[0-9-]+[ T][0-9:.]+\]\[\d+\]\[[a-z]+\]|\blevel=[A-Z]+ msg=`)
 
-// withLevel is such a line as JSON. Collectors give a level to access logs too, so it is none if it has a request line.
+// jsonLevelPattern matches a proxy's application log line in JSON format.
+// Collectors also add a level to access logs, so a line that matches
+// requestLinePattern is not treated as an application log line.
 var jsonLevelPattern, requestLinePattern = regexp.MustCompile(`"level": ?"[A-Za-z]+"`),
 	regexp.MustCompile(`[A-Z] /\S* HTTP/\d`)
 

@@ -9,54 +9,68 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// Report is what policies would do with a log, in groups.
+// A Report summarizes the decisions that policies would make for the requests
+// in a log.
 type Report struct {
-	// Requests are all that were decided, by verdict.
+	// Allowed, Denied and Unknown count the requests with each decision.
 	Allowed int `json:"allowed"`
 	Denied  int `json:"denied"`
 	Unknown int `json:"unknown"`
-	// Groups are the refused requests, the unknown ones, or with two sets of policies those that change, the most frequent first.
+	// Groups lists the denied requests and those with an unknown decision or,
+	// if two sets of policies are compared, the requests whose decision
+	// changes. After [Report.SortGroups], the most frequent group is first.
 	Groups []*Group `json:"groups"`
-	// AllowedBy counts the allowed requests by rule; "" is for those that no policy is for, or that only no DENY matches.
+	// AllowedBy counts the allowed requests by deciding rule. The key "" counts
+	// requests to which no policy applies, or that are allowed only because no
+	// DENY policy matches.
 	AllowedBy map[string]int `json:"allowedBy"`
-	// More counts the requests of groups that are not kept: those that came when there were 1,000.
+	// UngroupedCount counts the requests that are not in Groups because the
+	// limit of 1,000 groups was reached.
 	UngroupedCount int `json:"more,omitempty"`
 
 	groups map[groupKey]*Group
 }
 
-// Group is requests that one client makes of one kind, with one outcome.
+// A Group is a set of similar requests from one client that all have the same
+// decision.
 type Group struct {
 	groupKey
 	Count int `json:"count"`
-	// Failed counts those that were answered with an error when they were logged, with a status of 400 or more.
+	// FailedCount counts the requests in the group that were logged with a
+	// response status of 400 or higher.
 	FailedCount int `json:"failed,omitempty"`
-	// Why is the reason of the first of them.
+	// Reason explains the decision for the first request in the group.
 	Reason string `json:"why,omitempty"`
-	// Example is the first of them, in the words of query.Query.
+	// Example describes the first request in the group, as formatted by
+	// [query.Query.String].
 	Example string `json:"example"`
-	// Summary is true if the requests come from metrics, which have no method or path.
+	// FromMetrics is true if the requests were derived from metrics, which have
+	// no method or path.
 	FromMetrics bool `json:"summary,omitempty"`
 }
 
 type groupKey struct {
-	// Before is the verdict of the other policies, if there are two sets.
+	// Before is the decision of the previous policies if two sets are compared.
 	Before   Decision `json:"before,omitempty"`
 	Decision Decision `json:"verdict"`
-	// Client is the identity; "nobody" for one without; "" if the log does not tell.
+	// Client is the client's identity. It is "nobody" for a client without an
+	// identity, and empty if the log does not record identities.
 	Client string `json:"client,omitempty"`
-	// Service that was called, such as Service/shop/cart; "" if the log does not tell.
+	// Service is the destination, such as Service/shop/cart. It is empty if the
+	// log does not identify the destination.
 	Service string `json:"service,omitempty"`
 	Method  string `json:"method,omitempty"`
-	// Path has {*} where a number or another identifier stands.
+	// Path is the request path, with numbers and other identifiers replaced by
+	// {*}.
 	Path string `json:"path,omitempty"`
-	// By is the rule that decides; "" if none matches.
+	// DecidedBy is the deciding rule. It is empty if no rule matches.
 	DecidedBy string `json:"by,omitempty"`
 }
 
 const maxGroups = 1000
 
-// Add counts an entry. Before is nil with one set of policies.
+// Add counts the entry e, whose result is a. If two sets of policies are
+// compared, before is the result under the previous set. Otherwise it is nil.
 func (r *Report) Add(e *Entry, before *ReplayResult, a ReplayResult) {
 	switch a.Decision {
 	case Allowed:
@@ -112,7 +126,8 @@ func (r *Report) Add(e *Entry, before *ReplayResult, a ReplayResult) {
 	}
 }
 
-// Done puts the groups in order.
+// SortGroups sorts r.Groups by descending request count. Call it after the last
+// call to Add.
 func (r *Report) SortGroups() {
 	slices.SortStableFunc(r.Groups, func(a, b *Group) int {
 		return cmp.Or(cmp.Compare(b.Count, a.Count),

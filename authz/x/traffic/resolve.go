@@ -8,8 +8,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// Identify fills in a missing client identity from the Pod in set that has the
-// client's address. It reports whether it did.
+// ResolveIdentity fills in a missing client identity from the Pod in set that
+// has the client's address. It reports whether it did so.
 func (e *Entry) ResolveIdentity(set *manifest.Set) bool {
 	if set == nil || e.KnownFields&Identity != 0 || e.KnownFields&SourceIP == 0 {
 		return false
@@ -22,8 +22,8 @@ func (e *Entry) ResolveIdentity(set *manifest.Set) bool {
 }
 
 // Destination returns the Service or ServiceEntry that was called. A call to a
-// pod's own address belongs to the first Service that selects the pod. If set is
-// nil, only the host names of Services are recognized.
+// pod's own address belongs to the first Service that selects the pod. If set
+// is nil, only the host names of Services are recognized.
 func (e *Entry) Destination(set *manifest.Set) (istio.Object, bool) {
 	o, isService := e.ServiceObject()
 	if set == nil || isService && set.Service(o) != nil {
@@ -44,8 +44,9 @@ func (e *Entry) Destination(set *manifest.Set) (istio.Object, bool) {
 	return o, isService
 }
 
-// Target returns the object whose policies decide about e. That is the workload if
-// the metrics show that the call did not pass through its Service's waypoint.
+// Target returns the object whose policies apply to e. This is normally the
+// result of [Entry.Destination], but it is the workload if the metrics show
+// that the call did not pass through its Service's waypoint.
 func (e *Entry) Target(set *manifest.Set) (istio.Object, bool) {
 	o, ok := e.Destination(set)
 	if e.workload.Name == "" {
@@ -63,9 +64,10 @@ func (e *Entry) IsFrom(principal string) bool {
 	return e.KnownFields&Identity != 0 && strings.TrimPrefix(e.Source, "spiffe://") == principal
 }
 
-// weight is the number of requests that e stands for.
+// requestCount returns the number of requests that e represents.
 func (e *Entry) requestCount() int { return max(e.Count, 1) }
 
-// IdentifiedNote warns that [Entry.Identify] was used.
+// IdentityByAddressNote is the warning to show if [Entry.ResolveIdentity]
+// supplied an identity.
 const IdentityByAddressNote = "clients were identified by the IP addresses of Pods in the input; a reused address " +
 	"can result in the wrong identity"

@@ -11,46 +11,52 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// A Suggestion collects observed traffic and generates policies that allow only that
-// traffic.
+// A PolicyGenerator collects observed traffic and generates policies that allow
+// only that traffic.
 type PolicyGenerator struct {
-	// For is the Service of entries that do not identify one.
+	// DefaultService is the destination of entries that do not identify one.
 	DefaultService istio.Object
-	// Mesh is optional. With it, each policy is written for the proxy that will
-	// enforce it.
+	// Mesh is optional. If it is set, each policy is written for the proxy that
+	// will enforce it.
 	Mesh *manifest.Set
-	// Least is how often a request must occur to be allowed. Zero derives a threshold
-	// from the traffic, and still allows the rare requests of identified clients.
+	// MinRequests is the number of times that a request must occur to be
+	// allowed. If it is zero, a threshold is derived from the traffic, and the
+	// rare requests of identified clients are still allowed.
 	MinRequests int
-	// LeftOut counts the skipped requests by reason.
+	// SkippedByReason counts, by reason, the requests for which no rule is
+	// generated.
 	SkippedByReason map[string]int
-	// Identified is true if a client's identity was derived from its address.
+	// IdentifiedByAddress is true if a client's identity was derived from its
+	// address.
 	IdentifiedByAddress bool
 
 	requestCounts map[requestKey]int
-	atCapacity    bool // folding makes no more room
-	// ports has the ports that each client used. Zero stands for an unknown port.
+	atCapacity    bool // collapsing paths frees no more space
+	// ports holds the ports that each client used, per destination. Zero
+	// represents an unknown port.
 	ports map[destination]map[string][]uint16
 }
 
-// A destination is what one policy protects: a Service at its waypoint, or its pods.
+// A destination is the subject of one generated policy: either a Service at its
+// waypoint, or the Service's pods.
 type destination struct {
 	istio.Object
 	atPods bool
 }
 
-// seen is one kind of request.
+// A requestKey identifies one kind of observed request.
 type requestKey struct {
 	service destination
-	client  string // "" if the log does not say
+	client  string // "" if the log has no identity
 	method  string // "" for a connection, or if the request is unknown
 	path    string // or the port of a connection; "" if neither is known
 }
 
-// maxSeen bounds what is kept. When there is more, paths are folded at fewer siblings.
+// maxRequestKeys limits the number of distinct requests that are tracked. When
+// it is reached, paths are collapsed with a lower sibling threshold.
 const maxRequestKeys = 200_000
 
-// Reasons for leaving out entries.
+// The reasons for generating no rule for an entry.
 const (
 	skipRejected      = "the request was rejected or denied when it was logged (400, 401, 403, 404 or 405)"
 	skipNoService     = "the log does not identify a destination Service; specify it with --for"
@@ -64,7 +70,7 @@ const (
 	skipTooManyPaths        = "too many distinct paths"
 )
 
-// Add records an entry.
+// Add records the log entry e.
 func (s *PolicyGenerator) Add(e *Entry) {
 	s.IdentifiedByAddress = e.ResolveIdentity(s.Mesh) || s.IdentifiedByAddress
 	service, ok := e.Destination(s.Mesh)
@@ -94,7 +100,8 @@ func (s *PolicyGenerator) Add(e *Entry) {
 	if _, known := s.requestCounts[key]; !known && len(s.requestCounts) >= maxRequestKeys {
 		if !s.atCapacity {
 			s.requestCounts = collapseSiblings(s.requestCounts, siblingThresholdWhenFull)
-			s.atCapacity = len(s.requestCounts) > maxRequestKeys*3/4 // Folding again for every new entry would take quadratic time.
+			// Collapsing again for every new entry would take quadratic time.
+			s.atCapacity = len(s.requestCounts) > maxRequestKeys*3/4
 		}
 		if len(s.requestCounts) >= maxRequestKeys {
 			s.recordSkipped(skipTooManyPaths, e)
@@ -111,7 +118,8 @@ func (s *PolicyGenerator) Add(e *Entry) {
 	}
 }
 
-// skipReason returns why no rule is generated for e, or "".
+// skipReason returns the reason why no rule can be generated for e, or "" if
+// one can.
 func skipReason(e *Entry, service istio.Object) string {
 	path, valid := normalizePath(e.Path)
 	switch client := e.clientName(); {
@@ -139,7 +147,9 @@ func (s *PolicyGenerator) recordSkipped(reason string, e *Entry) {
 	s.SkippedByReason[reason] += e.requestCount()
 }
 
-// writable tells whether a path means itself in a policy, as it is and with templates (the literals of Envoy's uri_template).
+// isPolicyLiteral reports whether path is matched literally in a policy, both
+// by itself and within a path template. It accepts only the literal characters
+// of Envoy's uri_template.
 func isPolicyLiteral(path string) bool {
 	return path != "" && !strings.ContainsFunc(path, func(c rune) bool {
 		return (c < '0' || c > '9') && (c < 'a' || c > 'z') && (c < 'A' || c > 'Z') &&
@@ -147,15 +157,20 @@ func isPolicyLiteral(path string) bool {
 	})
 }
 
-// How many siblings are taken for the names of things rather than of pages: below the first segment, and in it, where something has to follow: /{*}/orders.
-// What stands there alone is a page, however many there are, unless all are numbers or the like.
+// These thresholds determine how many sibling values a path segment must exceed
+// to be treated as a resource identifier instead of a page name. The threshold
+// is higher for the first segment, which must also be followed by another, as
+// in /{*}/orders. A path with only one segment is always a page, however many
+// there are, unless the segment is a number or a similar identifier.
 const (
 	siblingThreshold         = 20
 	siblingThresholdWhenFull = 5
-	firstSegmentFactor       = 5 // times as many
+	firstSegmentFactor       = 5 // multiplies the threshold
 )
 
-// foldSiblings puts a wildcard in the place of segments that have many values where all else is the same.
+// collapseSiblings replaces a path segment with a wildcard if it has more than
+// threshold distinct values among paths that are otherwise identical. It
+// returns the merged request counts.
 func collapseSiblings(all map[requestKey]int, threshold int) map[requestKey]int {
 	for changed := true; changed; {
 		changed = false
@@ -163,7 +178,8 @@ func collapseSiblings(all map[requestKey]int, threshold int) map[requestKey]int 
 			service destination
 			around  string
 		}
-		type siblings struct{ names, repeated map[string]bool } // again: seen more than once
+		// repeated: names seen more than once.
+		type siblings struct{ names, repeated map[string]bool }
 		values := map[spot]siblings{}
 		each := func(k requestKey, f func(i int, at spot, segments []string) bool) {
 			segments := strings.Split(k.path, "/")
@@ -200,7 +216,8 @@ func collapseSiblings(all map[requestKey]int, threshold int) map[requestKey]int 
 					if i == 1 {
 						limit *= firstSegmentFactor
 					}
-					// The names of things are asked for again. A scanner asks for each page once.
+					// Resource identifiers are requested repeatedly, whereas a
+					// scanner requests each page once.
 					if group := values[at]; len(group.names) <= limit || 2*len(group.repeated) < len(group.names) {
 						return false
 					}
@@ -216,7 +233,8 @@ func collapseSiblings(all map[requestKey]int, threshold int) map[requestKey]int 
 	return all
 }
 
-// Policy allows what was seen of one Service.
+// A Policy is a generated AuthorizationPolicy that allows the observed traffic
+// to one Service.
 type Policy struct {
 	Service      istio.Object `json:"-"`
 	For          string       `json:"for"`
@@ -224,36 +242,40 @@ type Policy struct {
 	Rules        []Rule       `json:"rules"`
 	// Name is the name of the AuthorizationPolicy.
 	Name string `json:"name"`
-	// Pods is true if the policy selects the Service's pods instead of targeting its
-	// waypoint.
+	// SelectsPods is true if the policy selects the Service's pods instead of
+	// being enforced at its waypoint.
 	SelectsPods bool `json:"pods,omitempty"`
-	// Selector has the labels of those pods, if the mesh is known.
+	// Selector holds the labels of the Service's pods, if the mesh is known.
 	Selector map[string]string `json:"selector,omitempty"`
-	// Ztunnel is true if ztunnel enforces the policy, so it has no HTTP conditions.
+	// EnforcedByZtunnel is true if ztunnel enforces the policy, which therefore
+	// has no HTTP conditions.
 	EnforcedByZtunnel bool `json:"ztunnel,omitempty"`
-	// Waypoint is the identity of the Service's waypoint, which a policy for the pods
-	// admits. Its other rules are for clients that bypass the waypoint.
+	// WaypointIdentity is the identity of the Service's waypoint, which a
+	// policy for the pods admits. The policy's other rules are for clients that
+	// bypass the waypoint.
 	WaypointIdentity string `json:"waypoint,omitempty"`
-	// PodsOpen is true if the policy targets a waypoint and no policy was generated
-	// for the pods, because the input does not have the Service.
+	// PodsUnprotected is true if the policy is enforced at a waypoint and no
+	// policy was generated for the pods, because the Service is not in the
+	// input.
 	PodsUnprotected bool `json:"podsOpen,omitempty"`
-	// Rare lists the infrequent requests that were omitted, and RareAllowed those
-	// that the rules allow.
+	// RareOmitted lists the infrequent requests that the rules do not allow,
+	// and RareAllowed lists those that they do.
 	RareOmitted []ObservedRequest `json:"rare,omitempty"`
 	RareAllowed []ObservedRequest `json:"rareAllowed,omitempty"`
 	// DryRun adds the istio.io/dry-run annotation.
 	DryRun bool `json:"dryRun,omitempty"`
 }
 
-// Rule allows some clients the same operations.
+// A Rule allows a group of clients to perform the same operations.
 type Rule struct {
-	// Principals are none where the log has no identities.
+	// Principals lists the clients. It is empty if the log has no identities.
 	Principals   []string    `json:"principals,omitempty"`
 	Operations   []Operation `json:"operations"`
 	RequestCount int         `json:"requests"`
 }
 
-// Operation is some methods of some paths, or ports of connections that are not HTTP.
+// An Operation is a set of methods on a set of paths or, for non-HTTP
+// connections, a set of ports.
 type Operation struct {
 	Methods      []string `json:"methods,omitempty"`
 	Paths        []string `json:"paths,omitempty"`
@@ -262,11 +284,12 @@ type Operation struct {
 	RequestCount int      `json:"requests"`
 }
 
-// Evidence is what was seen, and how often.
+// An ObservedRequest is one kind of request in the log, together with its
+// number of occurrences.
 type ObservedRequest struct {
 	Client string `json:"client,omitempty"`
 	Method string `json:"method,omitempty"`
-	Path   string `json:"path"` // or port
+	Path   string `json:"path"` // the port, for a connection
 	Count  int    `json:"requests"`
 }
 
@@ -290,8 +313,8 @@ func (s *PolicyGenerator) Policies() []Policy {
 	return out
 }
 
-// maxRareKinds is how many different rare requests one client is allowed. A batch
-// job has a few, and a scanner has hundreds.
+// maxRareKinds is the maximum number of distinct rare requests that are allowed
+// for one client. A batch job has a few, and a scanner has hundreds.
 const maxRareKinds = 20
 
 func (s *PolicyGenerator) buildPolicy(to destination, all map[requestKey]int) Policy {
@@ -312,8 +335,9 @@ func (s *PolicyGenerator) buildPolicy(to destination, all map[requestKey]int) Po
 	clients := map[string]map[requestKey]int{}
 	for _, k := range slices.SortedFunc(maps.Keys(all), compareRequestKeys) {
 		if all[k] < least {
-			// A rare request may come from a monthly job. It is allowed unless the rule
-			// would admit every client, or the client looks like a scanner.
+			// A rare request may be from a monthly job. It is allowed unless
+			// the rule would admit every client, or the client looks like a
+			// scanner.
 			e := ObservedRequest{k.client, k.method, k.path, all[k]}
 			if s.MinRequests > 0 || k.client == "" || rareKinds[k.client] > maxRareKinds {
 				p.RareOmitted = append(p.RareOmitted, e)
@@ -333,7 +357,8 @@ func (s *PolicyGenerator) buildPolicy(to destination, all map[requestKey]int) Po
 	var order []*Rule
 	for _, client := range slices.Sorted(maps.Keys(clients)) {
 		r := Rule{Operations: []Operation{}}
-		if clients[client][requestKey{service: to, client: client}] == 0 { // Otherwise, the client may send anything.
+		// Otherwise, the client may send anything.
+		if clients[client][requestKey{service: to, client: client}] == 0 {
 			r.Operations = buildOperations(clients[client], literal)
 		} else if client == "" {
 			continue // The rule would allow everything.
@@ -378,7 +403,8 @@ func compareRequestKeys(a, b requestKey) int {
 	return cmp.Or(cmp.Compare(a.client, b.client), cmp.Compare(a.path, b.path), cmp.Compare(a.method, b.method))
 }
 
-// literals are the paths of a Service without a wildcard, by those with one that stand for them too.
+// literalPathsByTemplate maps each wildcard path in all to the observed literal
+// paths that it also matches.
 func literalPathsByTemplate(all map[requestKey]int) map[string][]string {
 	found := map[string]bool{}
 	var wide templateTrie
@@ -396,7 +422,10 @@ func literalPathsByTemplate(all map[requestKey]int) map[string][]string {
 	return out
 }
 
-// operations are what a client did: the paths by the methods that it used. A path with a wildcard leaves out those that it also fits and the client did not ask for.
+// buildOperations converts counts, the requests of one client, to operations
+// that group paths by the methods used. A wildcard path excludes the literal
+// paths that it also matches but that the client did not request with those
+// methods.
 func buildOperations(counts map[requestKey]int, literal map[string][]string) []Operation {
 	methods, count := map[string][]string{}, map[string]int{}
 	var out []Operation
@@ -414,7 +443,9 @@ func buildOperations(counts map[requestKey]int, literal map[string][]string) []O
 	for _, path := range paths {
 		own.add(path)
 	}
-	for _, path := range paths { // what a wildcard of the same client allows as well needs no words of its own
+	// Omit literal paths that a wildcard path of the same client already
+	// allows.
+	for _, path := range paths {
 		if strings.Contains(path, segmentWildcard) {
 			continue
 		}

@@ -10,7 +10,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/traffic"
 )
 
-// A log with more pages than are kept is read to its end in time that grows with it: what has no room any more is counted, and not made room for again and again.
+// TestGeneratorSkipsPathsOverLimit verifies that a log with more distinct paths
+// than can be tracked is read in linear time. The excess paths must be counted
+// as skipped without collapsing the tracked paths again for each entry.
 func TestGeneratorSkipsPathsOverLimit(t *testing.T) {
 	const pages = 230_000
 	var log strings.Builder
@@ -35,7 +37,9 @@ func TestGeneratorSkipsPathsOverLimit(t *testing.T) {
 	}
 }
 
-// A policy is for who enforces it in the mesh, whoever has written the log.
+// TestGeneratedPolicyMatchesEnforcer verifies that a policy is generated for
+// the proxy that will enforce it in the mesh, regardless of which proxy wrote
+// the log.
 func TestGeneratedPolicyMatchesEnforcer(t *testing.T) {
 	const service = "apiVersion: v1\nkind: Service\nmetadata: {name: cart, namespace: shop}\nspec: {selector: " +
 		"{app.kubernetes.io/name: cart}, ports: [{name: http, port: 80}]}\n---\napiVersion: v1\nkind: " +

@@ -5,13 +5,14 @@ import (
 	"strings"
 )
 
-// templates is a tree of paths with wildcards. It finds those that stand for a path without a look at each.
+// A templateTrie stores paths with wildcards by segment, so that those which
+// match a path can be found without checking each of them.
 type templateTrie struct {
 	children map[string]*templateTrie
-	path     string // that ends here
+	path     string // the template that ends at this node
 }
 
-// add takes a path if it has a wildcard.
+// add inserts path into the trie if it contains a wildcard.
 func (t *templateTrie) add(path string) {
 	if !strings.Contains(path, segmentWildcard) {
 		return
@@ -28,7 +29,8 @@ func (t *templateTrie) add(path string) {
 	t.path = path
 }
 
-// fitting are those that stand for a path without wildcards, in their order.
+// matching returns the stored templates that match the literal path, in sorted
+// order.
 func (t *templateTrie) matching(path string) []string {
 	at := []*templateTrie{t}
 	for segment := range strings.SplitSeq(path, "/") {

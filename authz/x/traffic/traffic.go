@@ -1,18 +1,24 @@
-// Package traffic reads access logs as questions to policies, and makes policies of them.
+// Package traffic reads access logs, replays them against policies, and
+// generates policies from them.
 //
-//	stats, err := traffic.Read(file, traffic.Options{}, func(e *traffic.Entry) { … })
+//	r, err := traffic.NewReader(traffic.Options{})
+//	err = r.Read(name, file, func(e *traffic.Entry) { ... })
 //
-// It knows Istio's default text format, Envoy's, any other that is given as its format string, and JSON under the names that people configure. Lines may have
-// something before them, as kubectl logs --timestamps and --prefix and container runtimes write it.
+// A [Reader] understands the default text formats of Istio and Envoy, any other
+// text format given as a format string, and JSON with commonly configured keys.
+// Lines may have a prefix, such as those added by container runtimes and by
+// kubectl logs --timestamps and --prefix.
 //
-// A log tells some of what policies ask about. [Entry.Has] says what; nothing else is guessed. [Replay] decides with that: a request is allowed or refused
-// if it is so whatever the rest was, and else the answer depends on what the log does not have.
+// A log contains only some of the attributes that policies use.
+// [Entry.KnownFields] lists them, and the other attributes are never guessed.
+// [Replayer] reports a request as allowed or denied only if that is the
+// decision for any value of the missing attributes. Otherwise the decision is
+// [Unknown].
 //
-// Logs hold text of clients. Whatever is printed of one is quoted.
+// Logs contain client-controlled strings, so these are quoted whenever they are
+// printed.
 //
-// It is not stable: everything under authz/x may change from one release to the next.
-//
-// It is part of the command line's inside, which may change with any release: see docs/reference/compatibility.md.
+// The API of this package may change in any release.
 package traffic
 
 import (
@@ -26,10 +32,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// Fields are attributes of requests that policies ask about.
+// A FieldSet is a bit set of request attributes that policies can match on.
 type FieldSet uint16
 
-// The attributes that logs may have.
+// The request attributes that a log may contain.
 const (
 	Method FieldSet = 1 << iota
 	Path
@@ -41,10 +47,11 @@ const (
 	DestinationIP
 	SNI
 	UserAgent
-	neverLogged // no log has it: tokens, other headers, metadata
+	neverLogged // tokens, other headers and metadata
 )
 
-// names are those of the fields in their order, for people.
+// fieldDisplayNames holds the user-facing name of each FieldSet bit, in bit
+// order.
 var fieldDisplayNames = []string{
 	"method", "path", "host", "client identity", "client address", "remote address", "port", "destination address",
 	"SNI", "user agent", "tokens or other headers",
@@ -60,38 +67,51 @@ func (f FieldSet) String() string {
 	return strings.Join(out, ", ")
 }
 
-// Entry is one request, or with TCP one connection.
+// An Entry is one logged request or, if TCP is set, one logged connection.
 type Entry struct {
 	query.Query
-	// Has is what the log tells. A field of Query that is not in it says nothing.
+	// KnownFields is the set of attributes that the log contains. The other
+	// fields of Query are meaningless.
 	KnownFields FieldSet
-	// Service is the host name of what was called, out of the cluster's or route's name; "" if the log does not tell.
+	// Service is the host name of the destination, taken from the cluster or
+	// route name. It is empty if the log does not identify the destination.
 	Service string
-	// Status is the answer's; 0 if the log does not tell, or there was none.
+	// Status is the response status. It is 0 if the log does not contain it or
+	// there was no response.
 	Status int
-	// Refused says that policies refused it when it was logged.
+	// WasDenied is true if policies denied the request at the time that it was
+	// logged.
 	WasDenied bool
-	// Count is the number of requests that the entry stands for if it summarizes
-	// metrics. It is zero for a line of an access log.
+	// Count is the number of requests that the entry represents if it
+	// summarizes metrics. It is zero for a line of an access log.
 	Count int
-	// namespace and workload describe the destination of such a summary.
+	// namespace and workload describe the destination of an entry that
+	// summarizes metrics.
 	namespace string
 	workload  istio.Object
-	// atWaypoint says that Service comes from a waypoint's route, which may have led the request to another Service than was called.
+	// loggedAtWaypoint is true if Service was taken from a waypoint's route,
+	// which may have sent the request to a different Service than the one that
+	// was called.
 	loggedAtWaypoint bool
-	// atPods says that the pods' own proxy has logged it: their sidecar or ztunnel.
+	// loggedAtPods is true if the entry was logged by the destination's sidecar
+	// or ztunnel.
 	loggedAtPods bool
-	// outbound says that the client's side has logged it: its sidecar, or a gateway. Anonymous says that the log has identities, but not here: a sidecar
-	// gives its pod one after it has logged.
+	// loggedAtClient is true if the entry was logged by the client's sidecar or
+	// by a gateway. identityNotLogged is true if the log format has an identity
+	// field that is empty for this reason: a sidecar applies its pod's identity
+	// only after logging.
 	loggedAtClient, identityNotLogged bool
-	// blind says that a ztunnel has logged it, which does not see whether it is HTTP.
+	// protocolUnknown is true if the entry was logged by ztunnel, which cannot
+	// see whether the traffic is HTTP.
 	protocolUnknown bool
-	dialedPort      uint16 // the port of the address that the client has connected to
-	// wrong says that a value was not of its field's kind: the line has another format.
+	dialedPort      uint16 // port that the client connected to
+	// malformed is true if a value is invalid for its field, which means that
+	// the line has a different format.
 	malformed bool
 }
 
-// Object is the Service that was called. ok is false for a host that is no Service's.
+// ServiceObject returns the Service that was called. It returns false if
+// e.Service is not the host name of a Service.
 func (e *Entry) ServiceObject() (o istio.Object, ok bool) {
 	parts := strings.SplitN(e.Service, ".", 4)
 	if len(parts) < 3 || parts[2] != "svc" || !isDNSLabel(parts[0]) || !isDNSLabel(parts[1]) {
@@ -100,13 +120,16 @@ func (e *Entry) ServiceObject() (o istio.Object, ok bool) {
 	return istio.Object{Kind: "Service", Namespace: parts[1], Name: parts[0]}, true
 }
 
-// isLabel knows the names that Kubernetes gives Services and namespaces (RFC 1123).
+// isDNSLabel reports whether s is an RFC 1123 label, as Kubernetes requires for
+// the names of Services and namespaces.
 func isDNSLabel(s string) bool {
 	return s != "" && len(s) <= 63 &&
 		!strings.ContainsFunc(s, func(c rune) bool { return (c < 'a' || c > 'z') && (c < '0' || c > '9') && c != '-' })
 }
 
-// field takes one value of a log. "-" is Envoy's for what is not there, which is something else than a log that does not have it.
+// setField stores one value from a log line in e. Envoy logs "-" for an
+// attribute that the request did not have. Such an attribute is known to be
+// absent, unlike one that the log does not record.
 func (e *Entry) setField(f logField, value string) {
 	absent := value == "-" || value == ""
 	if absent {
@@ -118,7 +141,8 @@ func (e *Entry) setField(f logField, value string) {
 		e.Method, e.malformed = value, e.malformed || !isMethodToken(value)
 	case fieldPath:
 		e.KnownFields |= Path
-		if scheme, rest, ok := strings.Cut(value, "://"); ok && (scheme == "http" || scheme == "https") { // a whole URL
+		// A full URL.
+		if scheme, rest, ok := strings.Cut(value, "://"); ok && (scheme == "http" || scheme == "https") {
 			_, path, _ := strings.Cut(rest, "/")
 			value = "/" + path
 		}
@@ -127,7 +151,8 @@ func (e *Entry) setField(f logField, value string) {
 		e.KnownFields |= Host
 		e.Host, e.malformed = value, e.malformed || strings.ContainsAny(value, " \t\"\\")
 	case fieldIdentity:
-		if len(value) > 2 && value[0] == '"' { // %FILTER_STATE% writes JSON unless it is told PLAIN
+		// %FILTER_STATE% writes JSON unless PLAIN is specified.
+		if len(value) > 2 && value[0] == '"' {
 			value = strings.Trim(value, `"`)
 		}
 		e.KnownFields |= Identity
@@ -137,7 +162,9 @@ func (e *Entry) setField(f logField, value string) {
 			e.KnownFields |= SourceIP
 			e.SourceIP = a.Addr()
 		}
-	case fieldRemoteAddr: // of a proxy that believes no x-forwarded-for, as waypoints are, it is also who has connected
+	case fieldRemoteAddr:
+		// For a proxy that does not trust x-forwarded-for, such as a waypoint,
+		// this is also the address of the direct peer.
 		if a, ok := e.parseAddress(value); ok {
 			e.KnownFields |= RemoteIP
 			e.RemoteIP = a.Addr()
@@ -154,7 +181,9 @@ func (e *Entry) setField(f logField, value string) {
 	case fieldSNI:
 		e.KnownFields |= SNI
 		e.ServerName = value
-		if strings.HasPrefix(value, "outbound_.") { // what sidecars call each other by: of an inbound log nothing else tells the Service
+		// This is the SNI used between sidecars. Nothing else in an inbound log
+		// identifies the Service.
+		if strings.HasPrefix(value, "outbound_.") {
 			e.parseClusterName(strings.ReplaceAll(value, "_.", "|"))
 		}
 	case fieldUserAgent:
@@ -181,7 +210,8 @@ func (e *Entry) setField(f logField, value string) {
 	}
 }
 
-// cluster reads istiod's names: <direction>|<port>|<subset or protocol>|<host>.
+// parseClusterName sets the Service and port of e from a cluster name in
+// istiod's format, <direction>|<port>|<subset or protocol>|<host>.
 func (e *Entry) parseClusterName(name string) {
 	parts := strings.Split(strings.TrimSuffix(name, ";"), "|")
 	e.loggedAtPods = e.loggedAtPods || len(parts) == 4 && parts[0] == "inbound"
@@ -195,7 +225,8 @@ func (e *Entry) parseClusterName(name string) {
 	}
 }
 
-// done settles what depends on several fields.
+// finalize derives the attributes that depend on several fields, and reports
+// whether e is a valid entry.
 func (e *Entry) finalize() (ok bool) {
 	if e.malformed {
 		return false
@@ -205,22 +236,28 @@ func (e *Entry) finalize() (ok bool) {
 	}
 	if host, _, _ := strings.Cut(strings.ToLower(e.Host), ":"); e.loggedAtPods && e.Service == "" &&
 		strings.HasSuffix(host, ".svc.cluster.local") {
-		e.Service = host // the name of a sidecar's inbound cluster has none
+		// A sidecar's inbound cluster name has no host.
+		e.Service = host
 	}
 	e.TCP = e.KnownFields&Method != 0 && e.Method == "" || e.KnownFields&(Method|Path) == 0
 	if e.TCP {
 		return e.Service != "" || e.KnownFields&(Port|Identity) != 0
 	}
 	if strings.ContainsFunc(e.Path, func(c rune) bool { return c <= ' ' || c == '"' || c == 0x7f }) {
-		return false // no request line can have that, nor HTTP/2 (RFC 9113, 8.3.1)
+		// These characters are invalid in a request line and in HTTP/2 (RFC
+		// 9113, section 8.3.1).
+		return false
 	}
 	return strings.HasPrefix(e.Path, "/") || e.Path == "*" || e.Method == "CONNECT"
 }
 
-// isToken knows what can be a method (RFC 9110, 5.6.2); "" is that of a connection without HTTP.
+// isMethodToken reports whether s can be an HTTP method (RFC 9110, section
+// 5.6.2). The empty string is accepted as the method of a non-HTTP connection.
 func isMethodToken(s string) bool {
 	if s != "" && !unicode.IsLetter(rune(s[0])) {
-		return false // HTTP allows it, but in a log it is a number or a date in the wrong place
+		// HTTP allows this, but in a log it is a number or a date in the wrong
+		// position.
+		return false
 	}
 	return !strings.ContainsFunc(s, func(c rune) bool {
 		return (c < '0' || c > '9') && (c < 'a' || c > 'z') && (c < 'A' || c > 'Z') &&
@@ -228,12 +265,15 @@ func isMethodToken(s string) bool {
 	})
 }
 
-// isIdentity knows a SPIFFE ID, with its scheme or as policies write it. Several are joined with commas.
+// isIdentity reports whether s is a SPIFFE ID, either with its scheme or in the
+// form used in policies. The string may hold several IDs joined by commas.
 func isIdentity(s string) bool {
 	return (strings.HasPrefix(s, "spiffe://") || strings.Contains(s, "/ns/")) && !strings.ContainsAny(s, " \"'\t")
 }
 
-// address reads one with or without a port. Sockets of one machine, and Envoy's listeners in its own process, have none.
+// parseAddress parses an IP address with or without a port. It returns false
+// for Unix sockets and Envoy's internal listeners, which have no IP address.
+// Any other invalid value also marks e as malformed.
 func (e *Entry) parseAddress(s string) (netip.AddrPort, bool) {
 	if a, err := netip.ParseAddrPort(s); err == nil {
 		return a, true

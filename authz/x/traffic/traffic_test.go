@@ -29,7 +29,8 @@ func readLog(t *testing.T, o traffic.Options, log string) ([]traffic.Entry, traf
 	return all, r.Stats
 }
 
-// One request in the forms in which people have it.
+// TestReadLogFormats verifies that the same request is read from each common
+// log format.
 func TestReadLogFormats(t *testing.T) {
 	const json = `{"method":"GET","path":"/cart/1?x=1","authority":"cart:80","response_code":200,"upstream_cluster":"inbound-vip|80|http|cart.shop.svc.cluster.local"}`
 	for _, c := range []struct {
@@ -90,7 +91,7 @@ func TestReadLogFormats(t *testing.T) {
 	}
 }
 
-// utf16Text is text as PowerShell writes it, with its mark.
+// utf16Text encodes s as PowerShell does, in UTF-16 with a byte order mark.
 func utf16Text(s string) string {
 	var b []byte
 	for _, unit := range utf16.Encode([]rune("\ufeff" + s)) {
@@ -99,7 +100,8 @@ func utf16Text(s string) string {
 	return string(b)
 }
 
-// A client writes its own user agent. It must not write the fields after it.
+// TestClientCannotForgeFields verifies that a crafted user agent cannot
+// override the fields that follow it in the line.
 func TestClientCannotForgeFields(t *testing.T) {
 	forged := `x" "id" "other:80" "10.1.1.1:1" inbound-vip|80|http|other.shop.svc.cluster.local 10.0.0.1:1 10.96.0.1:80 10.0.0.2:1 - default`
 	all, _ := readLog(t, traffic.Options{}, strings.Replace(istioLogLine, "curl/8", forged, 1))
@@ -108,7 +110,8 @@ func TestClientCannotForgeFields(t *testing.T) {
 	}
 }
 
-// A connection that is not HTTP has neither method nor path.
+// TestReadTCPConnection verifies that a line without a method and path is read
+// as a TCP connection and yields a rule for its port.
 func TestReadTCPConnection(t *testing.T) {
 	tcp := strings.NewReplacer("GET /cart/1?x=1 HTTP/2", "- - -", "cart:80", "-", "|80|http|", "|3306|tcp|", " 200 ",
 		" 0 ").Replace(istioLogLine)
@@ -123,7 +126,8 @@ func TestReadTCPConnection(t *testing.T) {
 	}
 }
 
-// What is no entry is counted, and the proxy's own log is none of that.
+// TestNonEntryLinesAreCounted verifies that unparsable lines are counted
+// separately from the lines of the proxy's own log.
 func TestNonEntryLinesAreCounted(t *testing.T) {
 	log := strings.Join([]string{
 		istioLogLine, "", "2026-12-21T18:00:00.000000Z\tinfo\txdsproxy\tconnected",
@@ -138,7 +142,8 @@ func TestNonEntryLinesAreCounted(t *testing.T) {
 	}
 }
 
-// Compressed logs are read, and one that was still being written as far as it goes.
+// TestReadGzippedLog verifies that a compressed log is read, and that one which
+// is still being written is read up to the point where it ends.
 func TestReadGzippedLog(t *testing.T) {
 	var b bytes.Buffer
 	z := gzip.NewWriter(&b)
@@ -159,7 +164,9 @@ func TestReadGzippedLog(t *testing.T) {
 	}
 }
 
-// Where a log lacks what a policy asks about, only that is said which holds whatever it was.
+// TestReplayWithMissingAttributes verifies that, if the log lacks an attribute
+// that a policy uses, a request is allowed or denied only if the attribute's
+// value makes no difference.
 func TestReplayWithMissingAttributes(t *testing.T) {
 	for _, c := range []struct {
 		spec   string
@@ -222,7 +229,8 @@ func TestReplayWithMissingAttributes(t *testing.T) {
 	}
 }
 
-// A host of a ServiceEntry is not taken for the only Service that there are policies for.
+// TestReplayRejectsUnknownHost verifies that a request to an external host is
+// not attributed to the only Service that has policies.
 func TestReplayRejectsUnknownHost(t *testing.T) {
 	set, err := manifest.Read([]manifest.Source{{Name: "p.yaml", Data: []byte(`
 apiVersion: security.istio.io/v1
@@ -241,7 +249,8 @@ spec: {targetRefs: [{kind: Service, group: "", name: cart}], rules: [{}]}`)}}, m
 	}
 }
 
-// FuzzRead: no line brings the reader down, and each is counted once.
+// FuzzRead verifies that no input crashes the reader, that each line is counted
+// exactly once, and that the generated policies can be parsed.
 func FuzzRead(f *testing.F) {
 	f.Add(istioLogLine)
 	f.Add(`{"log":"{\"method\":\"GET\",\"path\":\"/\"}"}`)
@@ -270,14 +279,20 @@ func FuzzRead(f *testing.F) {
 	})
 }
 
-// Policies are asked about the Service that was called. A waypoint's log names the one that a route led to.
+// TestReroutedRequestKeepsCalledService verifies that an entry names the
+// Service that the client called, although a waypoint's log names the Service
+// that a route selected.
 func TestReroutedRequestKeepsCalledService(t *testing.T) {
 	log := ""
 	for _, l := range []string{
-		"cart:80 inbound-vip|8080|http|cart-v2.shop.svc.cluster.local 10.96.0.10:80",          // not known yet: by its host
-		"cart.shop inbound-vip|80|http|cart.shop.svc.cluster.local 10.96.0.10:80",             // now it is
-		"stock inbound-vip|8080|http|cart-v2.shop.svc.cluster.local 10.96.0.10:80",            // whatever the client says
-		"shop.example.com inbound-vip|8080|http|cart-v2.shop.svc.cluster.local 10.96.0.10:80", // a host of the world
+		// Address not yet known: use the host.
+		"cart:80 inbound-vip|8080|http|cart-v2.shop.svc.cluster.local 10.96.0.10:80",
+		// The address is now known.
+		"cart.shop inbound-vip|80|http|cart.shop.svc.cluster.local 10.96.0.10:80",
+		// The client's host is ignored.
+		"stock inbound-vip|8080|http|cart-v2.shop.svc.cluster.local 10.96.0.10:80",
+		// An external host name.
+		"shop.example.com inbound-vip|8080|http|cart-v2.shop.svc.cluster.local 10.96.0.10:80",
 		"cart - 10.96.0.10:80", // a redirect
 		"shop.example.com inbound-vip|80|http|stock.shop.svc.cluster.local 10.96.0.11:80",
 		"cart inbound|8080|| 10.244.1.7:8080", // a sidecar
@@ -303,7 +318,8 @@ func TestReroutedRequestKeepsCalledService(t *testing.T) {
 	}
 }
 
-// jq and editors write an object on several lines, alone or in an array.
+// TestIndentedJSON verifies that multi-line JSON objects, as jq and editors
+// write them, are read both by themselves and in arrays.
 func TestIndentedJSON(t *testing.T) {
 	one := "{\n  \"method\": \"GET\",\n  \"path\": \"/cart\"\n}"
 	for name, c := range map[string]struct {
@@ -327,7 +343,9 @@ func TestIndentedJSON(t *testing.T) {
 	}
 }
 
-// A CUSTOM policy about what no log has may ask its provider, or not. It cannot be told that nobody is meant by an identity.
+// TestReplayCustomPolicyOnUnloggedHeader verifies that a CUSTOM policy with a
+// condition on an unlogged header can be replayed. Such a rule cannot be
+// disabled with an identity condition, which CUSTOM policies do not support.
 func TestReplayCustomPolicyOnUnloggedHeader(t *testing.T) {
 	set, err := manifest.Read([]manifest.Source{{Name: "p.yaml", Data: []byte(`
 apiVersion: security.istio.io/v1

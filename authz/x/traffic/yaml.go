@@ -13,7 +13,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/lint"
 )
 
-// WriteYAML writes the policies as objects for kubectl, with the evidence of each rule as comments.
+// WriteYAML writes policies as manifests for kubectl, with comments that show
+// the traffic behind each rule. The map skipped holds the number of skipped
+// requests per reason.
 func WriteYAML(w io.Writer, policies []Policy, skipped map[string]int) error {
 	var b strings.Builder
 	b.WriteString("# These policies allow only the traffic in the log and deny everything else. Review them before " +
@@ -66,7 +68,8 @@ func formatClientCount(n int) string {
 	return fmt.Sprintf("%d clients", n)
 }
 
-// rareShown is how much of what is left out is named.
+// maxRareListed is the maximum number of omitted rare requests that are listed
+// in a policy's comments.
 const maxRareListed = 20
 
 func (p *Policy) writeYAML(b *strings.Builder) {
@@ -136,9 +139,9 @@ metadata:
 	}
 }
 
-// annotations returns the policy's annotations as YAML. Exceptions to a wildcard
-// disable the path-bypass lint rule: they may be bypassed, but removing them would
-// allow more.
+// annotationsYAML returns the policy's annotations as YAML. If a wildcard path
+// has exceptions, the annotations disable the path-bypass lint rule: the
+// exceptions can be bypassed, but removing them would allow more.
 func (p *Policy) annotationsYAML() string {
 	var text string
 	if p.DryRun {
@@ -220,7 +223,8 @@ func yamlScalars(all []string) []string {
 	return out
 }
 
-// scalar writes a string so that YAML reads it back: as it is if it is plain, else as JSON does.
+// yamlScalar formats s as a YAML string. It returns s unchanged if that is
+// unambiguous, and quotes it as JSON otherwise.
 func yamlScalar(s string) string {
 	plain := s != "" && (s[0] == '/' || s[0] >= 'a' && s[0] <= 'z' || s[0] >= 'A' && s[0] <= 'Z')
 	for _, c := range s {

@@ -5,10 +5,12 @@ import (
 	"strings"
 )
 
-// pair is a field of ztunnel's log, or of logfmt: name=value, or name="value".
+// logfmtPairPattern matches a field in logfmt or in ztunnel's log, written as
+// name=value or name="value".
 var logfmtPairPattern = regexp.MustCompile(`([A-Za-z][A-Za-z0-9_.-]*)=(?:"((?:[^"\\]|\\.)*)"|(\S*))`)
 
-// ztunnelLine reads a line of ztunnel's access log.
+// parseZtunnelLine parses a line of ztunnel's access log and returns a function
+// that looks up its fields by name.
 func parseZtunnelLine(text string) (field func(string) string, ok bool) {
 	_, rest, ok := strings.Cut(text, "connection complete")
 	if !ok || !strings.Contains(rest, "src.addr=") {
@@ -18,8 +20,10 @@ func parseZtunnelLine(text string) (field func(string) string, ok bool) {
 	return func(name string) string { s, _ := values[name].(string); return s }, true
 }
 
-// ztunnelObject finds an entry of ztunnel's log as JSON, wherever a collector has put it; nil if there is none. Stores make objects of names with dots, or write
-// them with _.
+// findZtunnelObject finds a ztunnel log entry in the JSON object v, in which a
+// collector may have nested it. It returns a function that looks up the entry's
+// fields by name, or nil if there is no entry. Log stores may convert dotted
+// names to nested objects, or replace the dots with underscores.
 func findZtunnelObject(v map[string]any, depth int) func(string) string {
 	if _, ok := v["direction"]; ok {
 		field := func(name string) string {
@@ -54,7 +58,9 @@ func parseLogfmt(text string) map[string]any {
 	return values
 }
 
-// connection is one that a ztunnel has logged. Both nodes' ztunnels log it, the client's as "outbound": it counts where policy was asked, at the server's.
+// readZtunnelConnection calls each for a connection that ztunnel logged. The
+// ztunnels on both nodes log every connection. Only the server's "inbound" line
+// is used, because policies are evaluated there.
 func (r *Reader) readZtunnelConnection(field func(string) string, each func(*Entry)) int {
 	switch field("direction") {
 	case "inbound":

@@ -8,7 +8,6 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/witness"
 )
 
-// BenchmarkThousand makes the requests of a thousand policies.
 func BenchmarkGenerateThousandPolicies(b *testing.B) {
 	var specs []string
 	for i := range 1000 {

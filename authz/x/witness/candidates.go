@@ -9,15 +9,16 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 )
 
-// Values that no policy is likely to name.
+// Values that no policy is likely to contain.
 const (
 	unrelatedName    = "elsewhere"
 	unrelatedAccount = "somebody"
 	unrelatedValue   = "other"
 )
 
-// candidates are the values of a dimension that the constants of some tests suggest, the plainest first. The tests may be of
-// several dimensions; those of others are passed over.
+// candidateValues returns the values to try for dimension d, derived from the
+// constants in the given constraints, with the simplest first. Constraints on
+// other dimensions are ignored.
 func candidateValues(d dnf.Dimension, tests []dnf.Constraint, trustDomain string, issuers []string) []candidate {
 	var own []dnf.Constraint
 	for _, t := range tests {
@@ -37,7 +38,8 @@ func candidateValues(d dnf.Dimension, tests []dnf.Constraint, trustDomain string
 	case dnf.Path:
 		out = patternCandidates(own, pathVariants)
 		out = append(out, stringCandidates("/", "/"+unrelatedName)...)
-		out = slices.DeleteFunc(out, func(v candidate) bool { return !strings.HasPrefix(v.text, "/") }) // no client sends such
+		// Clients never send such paths.
+		out = slices.DeleteFunc(out, func(v candidate) bool { return !strings.HasPrefix(v.text, "/") })
 	case dnf.Port:
 		out = portCandidates(own)
 	case dnf.SourceIP, dnf.RemoteIP, dnf.DestinationIP:
@@ -46,7 +48,8 @@ func candidateValues(d dnf.Dimension, tests []dnf.Constraint, trustDomain string
 		out = tokenCandidates(own, issuers)
 	case dnf.Claim, dnf.Metadata:
 		for _, v := range patternCandidates(own, nil) {
-			if strings.HasPrefix(v.text, "[") && strings.HasSuffix(v.text, "]") { // of metadata: an element of a list
+			// Metadata notation for a list element.
+			if strings.HasPrefix(v.text, "[") && strings.HasSuffix(v.text, "]") {
 				v.text = strings.Trim(v.text, "[]")
 			}
 			out = append(out, v, candidate{structured: []any{v.text}},
@@ -59,7 +62,8 @@ func candidateValues(d dnf.Dimension, tests []dnf.Constraint, trustDomain string
 	return dedupeCandidates(out)
 }
 
-// constants of tests, the positive ones first.
+// constraintValues returns all values of the given constraints, with the
+// positive values first.
 func constraintValues(tests []dnf.Constraint) []string {
 	var out []string
 	for _, t := range tests {
@@ -71,15 +75,17 @@ func constraintValues(tests []dnf.Constraint) []string {
 	return out
 }
 
-// patterns fills in the wildcards of constants and steps over their edges. The plain instances of all come before the forms
-// of any. forms adds what the kind of text allows.
+// patternCandidates returns strings that match the patterns in the given
+// constraints, followed by strings that narrowly miss them. If forms is
+// non-nil, it supplies further variants that are specific to the attribute.
 func patternCandidates(tests []dnf.Constraint, forms func(string) []string) []candidate {
 	all := constraintValues(tests)
 	var plain, edges []string
 	for _, c := range all {
 		plain = append(plain, matchingStrings(c)...)
 	}
-	// What begins as one test says and ends as another.
+	// Also try strings that start with one pattern's prefix and end with
+	// another's suffix.
 	prefixes, suffixes := prefixesAndSuffixes(all)
 	for _, a := range prefixes {
 		for _, b := range suffixes {
@@ -95,10 +101,12 @@ func patternCandidates(tests []dnf.Constraint, forms func(string) []string) []ca
 	return stringCandidates(append(plain, edges...)...)
 }
 
-// maxEnds bounds the prefixes and suffixes that are put together.
+// maxAffixes limits the number of prefixes and of suffixes that are combined
+// with each other.
 const maxAffixes = 20
 
-// ends are the texts of prefixes and of suffixes among constants.
+// prefixesAndSuffixes returns the literal parts of the prefix patterns and of
+// the suffix patterns among constants.
 func prefixesAndSuffixes(constants []string) (prefixes, suffixes []string) {
 	for _, c := range constants {
 		switch {
@@ -112,7 +120,8 @@ func prefixesAndSuffixes(constants []string) (prefixes, suffixes []string) {
 	return prefixes, suffixes
 }
 
-// instances are strings that a constant of the API matches.
+// matchingStrings returns example strings for the policy value c, with its
+// wildcards filled in.
 func matchingStrings(c string) []string {
 	switch {
 	case strings.Contains(c, "{*}") || strings.Contains(c, "{**}"):
@@ -124,13 +133,16 @@ func matchingStrings(c string) []string {
 		return []string{"x" + c[1:], c[1:]}
 	case strings.HasSuffix(c, "*"):
 		return []string{c[:len(c)-1] + "x", c[:len(c)-1]}
-	case strings.Contains(c, "*"): // only names of namespaces have wildcards within; elsewhere it is a star
+	case strings.Contains(c, "*"):
+		// Only namespaces support inner wildcards. In other values the * is
+		// literal.
 		return []string{c, strings.ReplaceAll(c, "*", "x")}
 	}
 	return []string{c}
 }
 
-// around is one character more and less, and the other case.
+// nearMisses returns variants of s with one character added or removed at
+// either end, and with different case.
 func nearMisses(s string) []string {
 	if s == "" {
 		return nil
@@ -145,7 +157,8 @@ func nearMisses(s string) []string {
 	return out
 }
 
-// hostForms are other names of the same host.
+// hostVariants returns other spellings of the host h, such as with or without a
+// port.
 func hostVariants(h string) []string {
 	name, port, hasPort := strings.Cut(h, ":")
 	if hasPort {
@@ -154,7 +167,8 @@ func hostVariants(h string) []string {
 	return []string{h + ":80", h + ":8080", h + ".", "www." + h}
 }
 
-// pathForms are paths that some server takes for the same, or for one below.
+// pathVariants returns paths that some servers treat as equivalent to p or as
+// being below p.
 func pathVariants(p string) []string {
 	if !strings.HasPrefix(p, "/") {
 		return []string{"/" + p}
@@ -188,7 +202,8 @@ func portCandidates(tests []dnf.Constraint) []candidate {
 	return append(out, stringCandidates("80", "8080", "9")...)
 }
 
-// addresses are the first and the last of each range and their neighbours outside.
+// addressCandidates returns the first and last address of each range in the
+// given constraints, and the adjacent addresses outside the range.
 func addressCandidates(tests []dnf.Constraint) []candidate {
 	var out []candidate
 	add := func(a netip.Addr) {
@@ -212,7 +227,8 @@ func addressCandidates(tests []dnf.Constraint) []candidate {
 		add(first.Prev())
 		add(last.Next())
 	}
-	// TEST-NET-3 and the documentation range of IPv6 stand for the rest of the world.
+	// TEST-NET-3 and the IPv6 documentation range represent all other
+	// addresses.
 	return append(out, stringCandidates("203.0.113.7", "2001:db8:ffff::7")...)
 }
 

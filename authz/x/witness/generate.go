@@ -7,17 +7,22 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// maxContexts bounds the ALLOW alternatives that one of another action is combined with before its edges are walked: a DENY
-// shows only where something allows. All pairs get their turn later, without the edges.
+// maxContexts limits the number of ALLOW alternatives with which an alternative
+// of another action is combined before its boundary values are tried. The
+// combination is needed because a DENY rule only has a visible effect on
+// requests that are otherwise allowed. All pairs are combined later, without
+// boundary values.
 const maxContexts = 8
 
-// maxAsked bounds how often alternatives are asked whether they match, so that some thousand of them end within seconds.
+// maxMatchChecks limits the number of times that a request is matched against
+// an alternative, so that a search over thousands of alternatives finishes
+// within seconds.
 const maxMatchChecks = 1_500_000
 
-// pairCost is how many questions whether an alternative matches take as long as combining two.
+// pairCost is the cost of combining two alternatives, measured in match checks.
 const pairCost = 10
 
-// run makes the requests, what matters most first.
+// generate generates the requests, starting with the most important ones.
 func (s *search) generate() {
 	s.addQuery(s.defaults)
 	contexts := make([][]query.Query, len(s.alternatives))
@@ -36,7 +41,8 @@ func (s *search) generate() {
 			s.result.Coverage.Matched++
 		}
 	}
-	for i, p := range s.alternatives { // each constant once, before any of them is tried in other forms
+	// Use each constant once before trying variants of any of them.
+	for i, p := range s.alternatives {
 		for _, x := range p.matchersByDimension {
 			if len(contexts[i]) > 0 {
 				s.addVariations(contexts[i][:1], x.dimension, x.accepted[:min(len(x.accepted), x.constantCount)])
@@ -55,7 +61,8 @@ func (s *search) generate() {
 	s.addForeignConstants(contexts)
 }
 
-// meet makes a query that some parts match all at once, or reports that there is none.
+// queryMatchingAll returns a query that matches all of parts. It returns false
+// if it cannot find one.
 func (s *search) queryMatchingAll(parts ...*compiledAlternative) (query.Query, bool) {
 	q := s.defaults
 	for _, p := range parts {
@@ -70,7 +77,8 @@ func (s *search) queryMatchingAll(parts ...*compiledAlternative) (query.Query, b
 	return q, true
 }
 
-// common are the values of a dimension that all parts accept, nil too where none of them asks.
+// commonValues returns the candidate values of dimension d that all of parts
+// accept. It also returns nil if none of parts constrains d.
 func (s *search) commonValues(d dnf.Dimension, parts []*compiledAlternative) []candidate {
 	var out []candidate
 	for i, p := range parts {
@@ -93,8 +101,13 @@ func (s *search) commonValues(d dnf.Dimension, parts []*compiledAlternative) []c
 	return out
 }
 
-// contexts are queries that a part matches. For ALLOW: one that no other alternative of any action matches, one that nothing
-// stronger matches, and the plain one. For others: such ones that an ALLOW alternative matches too.
+// contextQueries returns queries that match p and from which variations are
+// derived. The last one is always base.
+//
+// If p is an ALLOW alternative, the result also has a query that no other
+// alternative matches and one that no alternative of another action matches, if
+// these can be found. For other actions, it has queries that an ALLOW
+// alternative matches as well.
 func (s *search) contextQueries(p *compiledAlternative, base query.Query) []query.Query {
 	var out []query.Query
 	add := func(q query.Query, ok bool) {
@@ -126,8 +139,9 @@ func (p *compiledAlternative) isAllow() bool {
 	return p.Action() == securityv1beta1.AuthorizationPolicy_ALLOW
 }
 
-// avoid changes a query so that no part of those against matches it while those kept go on matching. It gives up after a
-// few rounds: each change may bring in another part.
+// avoidMatches modifies q so that it matches no alternative for which against
+// returns true, while it still matches those in keep. Each change can make
+// another alternative match, so it stops after a few rounds and returns false.
 func (s *search) avoidMatches(
 	q query.Query, keep []*compiledAlternative, against func(*compiledAlternative) bool,
 ) (query.Query, bool) {
@@ -149,7 +163,8 @@ func (s *search) avoidMatches(
 	return q, false
 }
 
-// ask counts against maxAsked.
+// chargeMatchCheck counts one match check. It returns false if the limit
+// maxMatchChecks has been reached.
 func (s *search) chargeMatchCheck() bool {
 	if s.matchCheckCount >= maxMatchChecks {
 		s.result.Coverage.Truncated = true
@@ -159,7 +174,9 @@ func (s *search) chargeMatchCheck() bool {
 	return true
 }
 
-// step moves a query out of a part, if one dimension is enough for that.
+// breakMatch changes one dimension of q so that q no longer matches o but still
+// matches the alternatives in keep. It does nothing if no single change
+// achieves that.
 func (s *search) breakMatch(q *query.Query, o *compiledAlternative, keep []*compiledAlternative) {
 	for _, x := range o.matchersByDimension {
 		values := s.commonValues(x.dimension, keep)
@@ -196,7 +213,8 @@ func isOneOf(p *compiledAlternative, list []*compiledAlternative) bool {
 	return false
 }
 
-// isolate looks, for each clause of a part, for a value that fails this clause alone.
+// isolateClauses adds, for each clause of p, variations of contexts with a
+// value that fails only that clause.
 func (s *search) isolateClauses(p *compiledAlternative, contexts []query.Query) {
 	if len(contexts) == 0 {
 		return
@@ -223,7 +241,8 @@ func (s *search) failsOnlyClause(x *dimensionMatcher, clause int, v candidate) b
 	return true
 }
 
-// walk puts each value into each query.
+// addVariations adds a copy of each of queries for each of values, with
+// dimension d set to that value.
 func (s *search) addVariations(queries []query.Query, d dnf.Dimension, values []candidate) {
 	for _, q := range queries {
 		for _, v := range values {
@@ -236,7 +255,8 @@ func (s *search) addVariations(queries []query.Query, d dnf.Dimension, values []
 	}
 }
 
-// pairs combines every two alternatives that one request can match.
+// addPairQueries adds a query for every pair of alternatives that one request
+// can match.
 func (s *search) addPairQueries() {
 	for i, p := range s.alternatives {
 		for _, o := range s.alternatives[:i] {
@@ -258,7 +278,8 @@ func (s *search) addPairQueries() {
 	}
 }
 
-// elsewhere puts the constants of all alternatives into the first context of each.
+// addForeignConstants tries the constants of all alternatives in the first
+// context query of each alternative.
 func (s *search) addForeignConstants(contexts [][]query.Query) {
 	for _, d := range s.dimensions {
 		if len(s.result.Queries) >= s.options.Limit {

@@ -7,19 +7,21 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 )
 
-// identity is a SPIFFE identity of Istio's form.
+// An identity is a SPIFFE ID in Istio's format.
 type identity struct{ trustDomain, namespace, account string }
 
 func (i identity) String() string {
 	return i.trustDomain + "/ns/" + i.namespace + "/sa/" + i.account
 }
 
-// maxParts bounds the trust domains, namespaces and accounts that are combined freely: more of them make alternatives of
-// their own, each with its constants.
+// maxIdentityParts limits the number of trust domains, namespaces and service
+// accounts that are combined with each other. Policies with more of them have
+// further alternatives, each of which is tried with its own constants.
 const maxIdentityParts = 6
 
-// sources are identities: the principals named, their edges, and every combination of the trust domains, namespaces and
-// accounts named.
+// identityCandidates returns the client identities to try: the principals in
+// the given constraints, near misses of them, and every combination of the
+// trust domains, namespaces and service accounts that the constraints contain.
 func identityCandidates(tests []dnf.Constraint, trustDomain string) []candidate {
 	var domains, namespaces, accounts, exact []string
 	add := func(list *[]string, s string) {
@@ -82,7 +84,8 @@ func identityCandidates(tests []dnf.Constraint, trustDomain string) []candidate 
 	return append(out, candidate{absent: true}) // no identity
 }
 
-// labelled are constants with the name of the test that they are of, the positive ones first.
+// namedValues returns each value of the given constraints together with the
+// name of its constraint, with the positive values first.
 func namedValues(tests []dnf.Constraint) []struct{ name, value string } {
 	var out []struct{ name, value string }
 	for _, t := range tests {
@@ -98,7 +101,8 @@ func namedValues(tests []dnf.Constraint) []struct{ name, value string } {
 	return out
 }
 
-// principals are whole identities that a principal of the API matches.
+// matchingPrincipals returns complete identities that match the principal
+// pattern c.
 func matchingPrincipals(c, trustDomain string) []string {
 	switch {
 	case c == "*":
@@ -138,7 +142,9 @@ func parseIdentity(s string) (identity, bool) {
 	return identity{parts[0], parts[2], parts[4]}, true
 }
 
-// tokens are issuers and subjects: those named, each with another of the other, and no token.
+// tokenCandidates returns the JWT issuer and subject pairs to try: those in the
+// given constraints, their combinations with each other and with unrelated
+// values, and the absence of a token.
 func tokenCandidates(tests []dnf.Constraint, known []string) []candidate {
 	issuers, subjects := slices.Clone(known), []string(nil)
 	var out []candidate

@@ -12,47 +12,51 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// search is one run of Of.
+// A search holds the state of one call to [Generate].
 type search struct {
 	options      Options
 	alternatives []*compiledAlternative
 	defaults     query.Query
-	// dimensions that any alternative asks about, with all of their constants.
+	// dimensions lists the dimensions that any alternative constrains. The map
+	// constraints holds all constraints on each of them.
 	dimensions  []dnf.Dimension
 	constraints map[dnf.Dimension][]dnf.Constraint
 
 	result          Result
 	seenQueries     map[string]bool
-	attemptCount    int // queries, those that were known among them
-	matchCheckCount int // how often an alternative was asked whether it matches
+	attemptCount    int // queries offered, including duplicates
+	matchCheckCount int // see maxMatchChecks
 }
 
-// maxAgain times the limit is how many queries are looked at: combinations of many alternatives give the same ones over and over.
+// maxAttemptsFactor, multiplied by Options.Limit, limits the number of queries
+// that are considered. Combinations of many alternatives produce the same
+// queries repeatedly.
 const maxAttemptsFactor = 3
 
-// part is an alternative, ready to be asked.
+// A compiledAlternative is an alternative with its compiled matchers.
 type compiledAlternative struct {
 	dnf.Alternative
 	matcher             dnf.Matcher
 	matchersByDimension []*dimensionMatcher
 }
 
-// axis is what an alternative asks about one dimension.
+// A dimensionMatcher holds the compiled constraints of an alternative on one
+// dimension.
 type dimensionMatcher struct {
 	dimension     dnf.Dimension
 	matcher       dnf.Matcher
-	clauses       []dnf.Matcher   // one for each list of values or of values that must not be
-	candidates    []candidate     // that its constants suggest
-	accepted      []candidate     // those that pass
-	constantCount int             // how many it names
-	acceptCache   map[string]bool // by the id of a value: whether it passes
+	clauses       []dnf.Matcher   // one per values or notValues list
+	candidates    []candidate     // derived from the constraints' constants
+	accepted      []candidate     // the candidates that match
+	constantCount int             // number of positive values
+	acceptCache   map[string]bool // match results by candidate.id
 }
 
 func newSearch(alternatives []dnf.Alternative, o Options) (*search, error) {
 	s := &search{options: o, seenQueries: map[string]bool{}, constraints: map[dnf.Dimension][]dnf.Constraint{}}
 	known := map[string]bool{}
 	for _, a := range alternatives {
-		if key := a.Key(); known[key] { // the same in both of two sets
+		if key := a.Key(); known[key] { // unchanged between two compared sets
 			continue
 		} else {
 			known[key] = true
@@ -81,8 +85,10 @@ func newSearch(alternatives []dnf.Alternative, o Options) (*search, error) {
 	return s, nil
 }
 
-// usable are the tests that count on the target: on a TCP port an ALLOW rule with HTTP attributes is no rule, and others lose
-// those attributes.
+// applicableConstraints returns the constraints of a that apply to the target.
+// On a TCP port, an ALLOW rule with HTTP attributes is dropped, in which case
+// the function returns false. Rules with other actions only lose those
+// attributes.
 func (s *search) applicableConstraints(a *dnf.Alternative) ([]dnf.Constraint, bool) {
 	if !s.options.Target.TCP {
 		return a.Constraints, true
@@ -105,7 +111,8 @@ func (s *search) trustDomain() string {
 	return "cluster.local"
 }
 
-// setDefaults makes up a value for each dimension that any policy asks about and that has none.
+// setDefaults initializes s.defaults from the options, generating a value for
+// each constrained dimension that needs one.
 func (s *search) setDefaults() {
 	q := s.options.Defaults
 	q.TCP = s.options.Target.TCP
@@ -186,7 +193,8 @@ func (s *search) compile(p *compiledAlternative) error {
 	return nil
 }
 
-// candidates are those that the options leave.
+// candidates returns the values to try for dimension d, restricted to the ports
+// and issuers that the options permit.
 func (s *search) candidates(d dnf.Dimension, tests []dnf.Constraint) []candidate {
 	if d.Kind == dnf.Port && s.options.Ports != nil {
 		var out []candidate
@@ -204,14 +212,16 @@ func (s *search) candidates(d dnf.Dimension, tests []dnf.Constraint) []candidate
 	})
 }
 
-// passes reports whether a value of one dimension passes a matcher that asks about this dimension alone.
+// valueMatches reports whether the value v of dimension d satisfies m, which
+// must constrain only that dimension.
 func (s *search) valueMatches(m dnf.Matcher, d dnf.Dimension, v candidate) bool {
 	q := s.defaults
 	setDimension(&q, d, v)
 	return s.matches(m, &q)
 }
 
-// accepts reports whether a value passes all of an axis.
+// accepts reports whether v satisfies all constraints of x. The result is
+// cached.
 func (s *search) accepts(x *dimensionMatcher, v candidate) bool {
 	ok, known := x.acceptCache[v.id]
 	if !known {
@@ -226,7 +236,7 @@ func (s *search) matches(m dnf.Matcher, q *query.Query) bool {
 	return err == nil && m.Match(r)
 }
 
-// axis returns what a part asks about a dimension, nil for nothing.
+// matcherFor returns p's constraints on dimension d, or nil if it has none.
 func (p *compiledAlternative) matcherFor(d dnf.Dimension) *dimensionMatcher {
 	i := slices.IndexFunc(p.matchersByDimension, func(x *dimensionMatcher) bool { return x.dimension == d })
 	if i < 0 {
@@ -235,7 +245,8 @@ func (p *compiledAlternative) matcherFor(d dnf.Dimension) *dimensionMatcher {
 	return p.matchersByDimension[i]
 }
 
-// add keeps a query unless it is known or cannot be sent, and reports whether there is room for more.
+// addQuery adds q to the result, unless it is a duplicate or is not a valid
+// request. It returns false if the limit has been reached.
 func (s *search) addQuery(q query.Query) bool {
 	if s.attemptCount++; len(s.result.Queries) >= s.options.Limit ||
 		s.attemptCount > maxAttemptsFactor*s.options.Limit {

@@ -10,16 +10,17 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// value is a value of one dimension. What it is depends on the dimension: text for most, a set of claims, an address.
+// A candidate is a value to try for one dimension. Most dimensions use the text
+// field. Tokens, claims and metadata can use the other fields.
 type candidate struct {
 	text       string
 	absent     bool
-	structured any // of a claim or of metadata, when it is not text
+	structured any // non-string claim or metadata value
 	token      tokenIdentity
-	id         string // equal for equal values; set by unique
+	id         string // equality key; set by dedupeCandidates
 }
 
-// token is the identity in a JSON web token.
+// A tokenIdentity is the issuer and subject of a JWT.
 type tokenIdentity struct{ issuer, subject string }
 
 func stringCandidates(list ...string) []candidate {
@@ -30,7 +31,8 @@ func stringCandidates(list ...string) []candidate {
 	return out
 }
 
-// unique drops the values that are there already, and gives each its id.
+// dedupeCandidates returns list without duplicates, with the id of each
+// candidate set.
 func dedupeCandidates(list []candidate) []candidate {
 	seen := map[string]bool{}
 	var out []candidate
@@ -43,7 +45,8 @@ func dedupeCandidates(list []candidate) []candidate {
 	return out
 }
 
-// put sets a dimension of a query. Maps are copied, so that queries share nothing that is written.
+// setDimension sets dimension d of q to v. It copies the maps and slices that
+// it changes, so that queries never share mutable state.
 func setDimension(q *query.Query, d dnf.Dimension, v candidate) {
 	switch d.Kind {
 	case dnf.Source:
@@ -59,7 +62,7 @@ func setDimension(q *query.Query, d dnf.Dimension, v candidate) {
 	case dnf.Port:
 		var n int
 		_, _ = fmt.Sscan(v.text, &n)
-		q.Port = uint16(n) //nolint:gosec // candidates are made of 16-bit numbers
+		q.Port = uint16(n) // port candidates fit in 16 bits
 	case dnf.SourceIP:
 		q.SourceIP, _ = netip.ParseAddr(v.text)
 	case dnf.RemoteIP:
@@ -100,7 +103,9 @@ func (v candidate) content() any {
 	return v.text
 }
 
-// with returns a copy of nested maps in which the path leads to a value, or to nothing.
+// withNestedValue returns a copy of the nested maps m in which the key path is
+// set to v, or is removed if absent is true. It returns nil if the result is
+// empty.
 func withNestedValue(m map[string]any, path []string, v any, absent bool) map[string]any {
 	out := map[string]any{}
 	for k, old := range m {

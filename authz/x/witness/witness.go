@@ -1,19 +1,33 @@
-// Package witness makes requests out of the constants of policies: requests that lie on both sides of every boundary which
-// the policies draw. Whoever asks two sets of policies the same witnesses sees where they differ; whoever feeds them to an
-// evaluator tests it where it can go wrong.
+// Package witness generates requests from the constants in policies, on both
+// sides of every boundary that the policies define. Evaluating the same
+// witnesses against two sets of policies shows where the sets differ. Witnesses
+// also test an evaluator at the points where errors are most likely.
 //
-//	found, err := witness.Of(append(old, new...), witness.Options{Target: target})
-//	for _, q := range found.Queries { … }
+//	result, err := witness.Generate(slices.Concat(before, after), witness.Options{Target: target})
+//	for _, q := range result.Queries { ... }
 //
-// For each alternative of a rule there is a request that matches it (unless none can), preferably one that no other
-// alternative of a stronger or of the same action matches; for each of its clauses one that fails only this clause; each
-// constant as it is, one character longer, shorter and in the other case; wildcards filled in; hosts with and without a
-// port; paths with a slash, a query, escaped, doubled and dotted; the neighbours of every address range; no identity,
-// another account of the namespace; no token. Pairs of alternatives are combined where both can match.
+// The generated requests include:
 //
-// The result depends on its arguments only. It is a search, not a proof: [Coverage] says how far it went.
+//   - for each alternative of a rule, a request that matches it, if there is
+//     one, and preferably no other alternative of the same or a stronger
+//     action;
+//   - for each clause of an alternative, a request that fails only that clause;
+//   - each constant as written, one character longer, one character shorter and
+//     in different case;
+//   - patterns with their wildcards filled in;
+//   - hosts with and without a port;
+//   - paths with a trailing slash, a query, escapes, double slashes and dot
+//     segments;
+//   - the addresses adjacent to every address range;
+//   - a client without an identity, another service account in the same
+//     namespace, and a request without a token;
+//   - for each pair of alternatives, a request that matches both, if there is
+//     one.
 //
-// It is part of the command line's inside, which may change with any release: see docs/reference/compatibility.md.
+// The result is deterministic. It is the outcome of a search and not a proof,
+// and [Coverage] shows how far the search went.
+//
+// The API of this package may change in any release.
 package witness
 
 import (
@@ -25,45 +39,56 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// DefaultLimit bounds the requests: a second or two of deciding on a small set of policies.
+// DefaultLimit is the default maximum number of generated requests. Evaluating
+// that many against a small set of policies takes a second or two.
 const DefaultLimit = 100_000
 
-// Options of Of.
+// Options configures [Generate].
 type Options struct {
-	// Target says how policies are compiled: trust domains, and TCP for connections instead of requests. Its objects do not
-	// matter: all policies given count.
+	// Target determines how policies are compiled: it supplies the trust
+	// domains, and its TCP field selects connections instead of requests. Its
+	// objects are ignored, because all given policies are used.
 	Target istio.Target
-	// Paths is the mesh's normalisation; the zero value is NONE.
+	// PathOptions is the mesh's path normalization. The zero value is NONE.
 	PathOptions pathnorm.Options
-	// Defaults is what a request has where no policy cares, such as the host and the port of the service. A method, a path
-	// and, where policies ask for it, an identity are made up if it has none.
+	// Defaults provides the request attributes that no policy constrains, such
+	// as the host and port of the service. If it lacks a method or a path, or
+	// an identity that policies need, a value is generated.
 	Defaults query.Query
-	// Issuers of tokens that the target's RequestAuthentications know; a request with any other token is refused before any
-	// policy is asked. Nil: any.
+	// Issuers lists the token issuers that the target's RequestAuthentications
+	// accept. A request with any other token is rejected before policies are
+	// evaluated. If Issuers is nil, any issuer is used.
 	Issuers []string
-	// Ports that clients can dial; nil: any.
+	// Ports lists the ports that clients can dial. If it is nil, any port is
+	// used.
 	Ports []uint16
-	// Limit bounds the requests; 0 is DefaultLimit. What is looked for first is a match of each alternative, in order.
+	// Limit is the maximum number of requests. Zero means [DefaultLimit]. A
+	// matching request for each alternative, in order, is generated first.
 	Limit int
 }
 
-// Found are requests with a measure of them.
+// A Result holds the generated requests and their coverage of the policies.
 type Result struct {
-	Queries  []query.Query // no two are equal
+	Queries  []query.Query // no duplicates
 	Coverage Coverage
 }
 
-// Coverage is a measure of what the requests exercise.
+// Coverage describes how much of the policies the generated requests exercise.
 type Coverage struct {
 	Alternatives int `json:"alternatives"`
-	// Matched alternatives have a request that matches them.
+	// Matched is the number of alternatives for which a matching request was
+	// generated.
 	Matched int `json:"matched"`
-	// Clauses are the positive and negative lists of values in them; Isolated ones have a request that fails only them.
+	// Clauses is the number of positive and negative value lists in the
+	// alternatives. Isolated is the number of clauses for which a request was
+	// generated that fails only that clause.
 	Clauses  int `json:"clauses"`
 	Isolated int `json:"isolated"`
-	// Unmatched are the alternatives that no request was found for: contradictions, or what a TCP connection does not have.
+	// Unmatched lists the alternatives for which no matching request was found,
+	// because they are contradictory or use attributes that a TCP connection
+	// does not have.
 	Unmatched []string `json:"unmatched,omitempty"`
-	// Truncated says that the limit was reached before all was tried.
+	// Truncated is true if a limit was reached before the search was complete.
 	Truncated bool `json:"truncated,omitempty"`
 	Requests  int  `json:"requests"`
 }
@@ -78,7 +103,8 @@ func (c Coverage) String() string {
 	return s
 }
 
-// Of makes the requests. An error is one of compiling a policy.
+// Generate generates witness requests for policies. It returns an error if a
+// policy cannot be compiled.
 func Generate(policies []istio.Policy, o Options) (*Result, error) {
 	if o.Limit == 0 {
 		o.Limit = DefaultLimit

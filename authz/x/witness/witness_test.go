@@ -18,7 +18,8 @@ import (
 
 var cartTarget = istio.Target{Objects: []istio.Object{{Kind: "Service", Namespace: "shop", Name: "cart"}}}
 
-// policies reads the specs of policies in namespace shop that target the Service cart, named by their position: p0, p1, …
+// parsePolicies parses specs as policies in the namespace shop that target the
+// Service cart. They are named p0, p1 and so on by position.
 func parsePolicies(t testing.TB, specs ...string) []istio.Policy {
 	t.Helper()
 	var out []istio.Policy
@@ -78,7 +79,9 @@ rules:
   - {key: "experimental.envoy.filters.http.x[k]", values: ["[v]"]}
 `
 
-// Whatever a rule asks, there is a request that matches it, and one for each clause that fails only this one.
+// TestEveryClauseKindIsCovered verifies that, for every kind of field, each
+// alternative gets a matching request and each clause gets a request that fails
+// only that clause.
 func TestEveryClauseKindIsCovered(t *testing.T) {
 	p := parsePolicies(t, specWithAllFields)
 	found := mustGenerate(t, p, witness.Options{PathOptions: pathnorm.Base})
@@ -103,7 +106,8 @@ func TestEveryClauseKindIsCovered(t *testing.T) {
 	t.Log(c)
 }
 
-// A contradiction is named, and so is what a TCP port does not have.
+// TestUnmatchableAlternativesAreListed verifies that Coverage.Unmatched lists
+// contradictory alternatives, and those that use HTTP attributes on a TCP port.
 func TestUnmatchableAlternativesAreListed(t *testing.T) {
 	p := parsePolicies(t,
 		`rules: [{to: [{operation: {methods: [GET], notMethods: ["*"]}}]}, {from: [{source: {namespaces: [a]}}]}]`)
@@ -123,7 +127,6 @@ func TestUnmatchableAlternativesAreListed(t *testing.T) {
 	}
 }
 
-// The requests depend on the policies only, and are bounded.
 func TestGenerateIsDeterministicAndLimited(t *testing.T) {
 	p := parsePolicies(t, specWithAllFields, "action: DENY\n"+strings.TrimPrefix(specWithAllFields, "\n"))
 	a, b := mustGenerate(t, p, witness.Options{Limit: 500}), mustGenerate(t, p, witness.Options{Limit: 500})
@@ -137,7 +140,9 @@ func TestGenerateIsDeterministicAndLimited(t *testing.T) {
 	}
 }
 
-// Each of these changes is seen by some witness, though other policies deny and allow around it.
+// TestWitnessesDetectPolicyChanges verifies that each policy change alters the
+// decision for some witness, even if other ALLOW and DENY policies apply as
+// well.
 func TestWitnessesDetectPolicyChanges(t *testing.T) {
 	around := []string{
 		`{action: DENY, rules: [{to: [{operation: {paths: ["/admin*"]}}]}, {from: [{source: {namespaces: [evil]}}], to: [{operation: {methods: [POST]}}]}]}`,

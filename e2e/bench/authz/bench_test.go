@@ -17,7 +17,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/rbac"
 )
 
-// BenchmarkEngines asks every engine for the request that the last policy allows.
+// BenchmarkEngines measures every engine on the request that only the last
+// policy allows.
 func BenchmarkEngines(b *testing.B) {
 	for _, name := range slices.Sorted(maps.Keys(Engines)) {
 		for _, n := range PolicyCounts {
@@ -33,7 +34,8 @@ func BenchmarkEngines(b *testing.B) {
 	}
 }
 
-// engines are those made so far: with -count each benchmark runs several times, and some take seconds to be made.
+// engineCache holds the engines built so far. With -count, each benchmark runs
+// several times, and some engines take seconds to build.
 var engineCache = map[string]Decider{}
 
 func cachedEngine(b *testing.B, name string, n int) Decider {
@@ -48,10 +50,11 @@ func cachedEngine(b *testing.B, name string, n int) Decider {
 	return engineCache[key]
 }
 
-// exactSet is made once, too.
+// cachedExactMatchRBAC returns ExactMatchRBAC(10_000), which it builds only
+// once.
 var cachedExactMatchRBAC = sync.OnceValues(func() (*rbacv3.RBAC, Request) { return ExactMatchRBAC(10_000) })
 
-// BenchmarkTarget is what the library has promised: see Targets.
+// BenchmarkTarget measures the operations that [Targets] sets limits for.
 func BenchmarkTarget(b *testing.B) {
 	exactRules, match := cachedExactMatchRBAC()
 	for _, c := range []struct {
@@ -93,10 +96,11 @@ func BenchmarkTarget(b *testing.B) {
 	})
 }
 
-// measure runs what is measured. Beside the wall-clock time it reports the processor time, that of the garbage collector included,
-// because that is what Envoy's is compared with, and because others on the machine disturb it less.
+// runMeasured calls run in the benchmark loop and reports the CPU time,
+// including garbage collection, in addition to the wall-clock time. CPU time is
+// comparable with Envoy's result and is less affected by other processes.
 func runMeasured(b *testing.B, run func()) {
-	runtime.GC() // of what came before
+	runtime.GC() // collect garbage from earlier work
 	b.ReportAllocs()
 	b.ResetTimer()
 	began := processCPUTime(b)
@@ -106,7 +110,7 @@ func runMeasured(b *testing.B, run func()) {
 	b.ReportMetric((processCPUTime(b)-began).Seconds()*1e9/float64(b.N), CPUUnit)
 }
 
-// processorTime is that of this process, user and system.
+// processCPUTime returns the user and system CPU time of this process.
 func processCPUTime(b *testing.B) time.Duration {
 	var u unix.Rusage
 	if err := unix.Getrusage(unix.RUSAGE_SELF, &u); err != nil {
@@ -115,10 +119,10 @@ func processCPUTime(b *testing.B) time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// heap is what is reachable.
+// liveHeapBytes returns the size of the reachable heap.
 func liveHeapBytes() uint64 {
 	runtime.GC()
-	runtime.GC() // what has a finalizer or lies in a pool is gone after the second
+	runtime.GC() // frees finalized and pooled objects
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return m.HeapAlloc

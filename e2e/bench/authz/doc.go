@@ -1,11 +1,20 @@
-// Package authzbench measures the policy library beside what else decides by policy: a real Envoy, through plain HTTP, and the Go
-// libraries of Cedar and of Open Policy Agent. It is a module of its own, so that nobody else has their dependencies.
+// Package authzbench compares the policy library with other policy engines: a
+// real Envoy, which it queries over plain HTTP, and the Go libraries of Cedar
+// and Open Policy Agent. It is a separate module, so that no other module
+// inherits their dependencies.
 //
-// All of them have the same rules and are asked the same requests ([Rules], [Sample]), and first they have to agree on the answers.
-// The command cmd/bench-authz runs the measurements and writes the report; make bench-authz calls it.
+// All engines get the same rules and the same requests ([Rules],
+// [ExpectedDecisions]), and they must agree on the decisions before they are
+// measured. The command cmd/bench-authz runs the measurements and writes the
+// report. Run it with "make bench-authz".
 //
-// What a figure is: of a library, the processor time of one decision, by go test -bench and getrusage, the garbage collector's
-// included, with whatever form it needs the request in made of plain strings each time. Of Envoy, the process's CPU time (user and system, from /proc) per request
-// of a closed loop over kept HTTP/1.1 connections, answered by the proxy itself. That holds all that Envoy does for a request, so
-// the row without RBAC stands beside it: the difference is what its policies cost.
+// The result for a library is the CPU time of one decision, measured with go
+// test -bench and getrusage. It includes garbage collection and the conversion
+// of each request from plain strings to the library's own representation.
+//
+// The result for Envoy is the CPU time of the process per request (user and
+// system, from /proc). It is measured in a closed loop over keep-alive HTTP/1.1
+// connections, with a direct response. Because this includes all of Envoy's
+// request processing, the report also shows Envoy without RBAC. The difference
+// is the cost of the policies.
 package authzbench

@@ -14,19 +14,23 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/rbac"
 )
 
-// Decider answers one request. What it needs of the request in a form of its own it makes of it in Decide, as a proxy would have to.
+// A Decider is a policy engine under test. Decide includes the conversion of
+// the request to the engine's own representation, which a proxy would also have
+// to perform.
 type Decider interface {
 	Decide(r Request) (allowed bool, err error)
 }
 
-// Engines make a Decider of a set of rules, by name.
+// Engines maps the name of each engine to a function that builds its Decider
+// from a set of rules.
 var Engines = map[string]func([]Rule) (Decider, error){
 	"gowaypoint": newAuthzEngine,
 	"cedar-go":   newCedar,
 	"OPA":        newOPA,
 }
 
-// ours is package authz. A waypoint has the request in this form already, and reuses it as is done here.
+// authzEngine is the Decider for package authz. It reuses one authz.Request, as
+// a waypoint does, which already has the request in that form.
 type authzEngine struct {
 	set     *authz.PolicySet
 	request authz.Request
@@ -54,7 +58,8 @@ func (o *authzEngine) Decide(r Request) (bool, error) {
 	return o.set.Decide(&o.request).Allowed, nil
 }
 
-// cedarEngine is Cedar's Go library, with a policy for each rule.
+// cedarEngine is the Decider for Cedar's Go library. It has one Cedar policy
+// for each rule.
 type cedarEngine struct{ set *cedar.PolicySet }
 
 func newCedar(rules []Rule) (Decider, error) {
@@ -85,7 +90,9 @@ func (c cedarEngine) Decide(r Request) (bool, error) {
 	return bool(decision), nil
 }
 
-// opa is Open Policy Agent's Go library, with a Rego rule for each rule. Its compiler indexes them by the values that they compare.
+// opaEngine is the Decider for Open Policy Agent's Go library. It has one Rego
+// rule for each rule. OPA's compiler indexes the rules by the values that they
+// compare.
 type opaEngine struct{ query rego.PreparedEvalQuery }
 
 func newOPA(rules []Rule) (Decider, error) {

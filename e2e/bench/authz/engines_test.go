@@ -2,7 +2,8 @@ package authzbench
 
 import "testing"
 
-// A comparison says nothing unless all engines answer the same.
+// TestEnginesAgree verifies that all engines return the same decisions.
+// Otherwise, comparing their speed would be meaningless.
 func TestEnginesAgree(t *testing.T) {
 	for name, make := range Engines {
 		t.Run(name, func(t *testing.T) {
@@ -22,7 +23,8 @@ func TestEnginesAgree(t *testing.T) {
 	}
 }
 
-// The policy that allows Match is the last that Envoy tries.
+// TestMatchingPolicyIsLast verifies that the policy that allows MatchingRequest
+// is the last one that Envoy evaluates.
 func TestMatchingPolicyIsLast(t *testing.T) {
 	o, err := newAuthzEngine(Rules(300))
 	if err != nil {

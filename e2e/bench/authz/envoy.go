@@ -21,22 +21,26 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
 )
 
-// principalHeader is where a test's request has its principal; Envoy copies it into filter state, where a waypoint has it.
+// principalHeader is the request header that carries the principal. Envoy
+// copies it into filter state, where a waypoint keeps the principal.
 const principalHeader = "x-principal"
 
-// connections are as many as keep one worker busy.
+// loadConnections is the number of connections needed to keep one Envoy worker
+// busy.
 const loadConnections = 8
 
-// Envoy is a running Envoy with a listener for each number of policies, and one without RBAC.
+// Envoy is a running Envoy process with one listener for each policy count,
+// plus one listener without RBAC.
 type Envoy struct {
 	process       *envoy.Process
 	listenerAddrs map[int]string
 }
 
-// NoRBAC stands for the listener without RBAC, where others have a number of policies.
+// NoRBAC is the policy count that selects the listener without an RBAC filter.
 const NoRBAC = 0
 
-// StartEnvoy runs an Envoy with one worker.
+// StartEnvoy starts an Envoy with one worker and a listener for each policy
+// count in sizes.
 func StartEnvoy(ctx context.Context, sizes []int) (*Envoy, error) {
 	var listeners []any
 	for _, n := range append([]int{NoRBAC}, sizes...) {
@@ -63,7 +67,7 @@ func StartEnvoy(ctx context.Context, sizes []int) (*Envoy, error) {
 	return e, nil
 }
 
-// Stop ends it.
+// Stop terminates the Envoy process.
 func (e *Envoy) Stop() error { return e.process.Stop() }
 
 func listenerName(n int) string { return fmt.Sprintf("policies-%d", n) }
@@ -115,7 +119,8 @@ func buildListener(n int) (any, error) {
 
 func toJSON(rules *rbacv3.RBAC) (json.RawMessage, error) { return protojson.Marshal(rules) }
 
-// Decide asks the listener with n policies.
+// Decide sends r to the listener with n policies and reports whether Envoy
+// allowed it.
 func (e *Envoy) Decide(n int, r Request) (bool, error) {
 	c, err := dial(e.listenerAddrs[n], r)
 	if err != nil {
@@ -125,16 +130,18 @@ func (e *Envoy) Decide(n int, r Request) (bool, error) {
 	return c.roundTrip()
 }
 
-// Cost is what requests cost Envoy.
+// Cost is the CPU time that Envoy used for a number of requests.
 type Cost struct {
 	Requests int64
-	CPU      time.Duration // of the process, user and system
+	CPU      time.Duration // user and system time of the process
 }
 
-// PerRequest is the processor time of one.
+// PerRequest returns the average CPU time per request.
 func (c Cost) PerRequest() time.Duration { return c.CPU / time.Duration(max(c.Requests, 1)) }
 
-// Measure asks for Match in a closed loop during the window, after a fifth of it for warming up.
+// Measure sends [MatchingRequest] to the listener with n policies in a closed
+// loop and returns the cost during window. It first warms up for a fifth of
+// window.
 func (e *Envoy) Measure(ctx context.Context, n int, window time.Duration) (Cost, error) {
 	var requests atomic.Int64
 	var stop atomic.Bool
@@ -179,14 +186,15 @@ func (e *Envoy) Measure(ctx context.Context, n int, window time.Duration) (Cost,
 	return Cost{ended - began, cpuEnded - cpuBegan}, context.Cause(ctx)
 }
 
-// client is one kept connection, and the request that it repeats.
+// A keepAliveClient sends the same request repeatedly on one connection.
 type keepAliveClient struct {
 	conn       net.Conn
 	reader     *bufio.Reader
 	rawRequest []byte
 }
 
-// answerTimeout is far more than any answer takes, 10,000 policies on a loaded machine included.
+// responseTimeout is far longer than any response takes, even with 10,000
+// policies on a loaded machine.
 const responseTimeout = 30 * time.Second
 
 func dial(address string, r Request) (*keepAliveClient, error) {
@@ -201,7 +209,7 @@ func dial(address string, r Request) (*keepAliveClient, error) {
 	return &keepAliveClient{conn, bufio.NewReader(conn), []byte(text + "\r\n")}, nil
 }
 
-func (c *keepAliveClient) close() { _ = c.conn.Close() } // nothing is under way
+func (c *keepAliveClient) close() { _ = c.conn.Close() } // no request is in flight
 
 func (c *keepAliveClient) roundTrip() (allowed bool, err error) {
 	if err := c.conn.SetDeadline(time.Now().Add(responseTimeout)); err != nil {
@@ -215,7 +223,7 @@ func (c *keepAliveClient) roundTrip() (allowed bool, err error) {
 		return false, err
 	}
 	_, err = io.Copy(io.Discard, resp.Body)
-	_ = resp.Body.Close() // read to its end
+	_ = resp.Body.Close() // already read to EOF
 	switch resp.StatusCode {
 	case http.StatusOK:
 		return true, err

@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// The real Envoy agrees too, and can be measured.
+// TestEnvoyAgrees verifies that a real Envoy returns the expected decisions and
+// that its cost can be measured.
 func TestEnvoyAgrees(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()

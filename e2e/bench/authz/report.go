@@ -15,37 +15,43 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/bench"
 )
 
-// Report is what a run has measured.
+// A Report holds the measurements of one run.
 type Report struct {
 	Machine bench.Machine
 	Command string
-	// Own and Library are the output of go test -bench: of this module, and of packages authz and authz/rbac.
+	// EngineOutput is the output of go test -bench for this module.
+	// LibraryOutput is the output for packages authz and authz/rbac.
 	EngineOutput, LibraryOutput []byte
-	// OwnStat and LibraryStat are what benchstat makes of it.
+	// EngineBenchstat and LibraryBenchstat are the benchstat summaries of
+	// EngineOutput and LibraryOutput.
 	EngineBenchstat, LibraryBenchstat string
-	// Envoy has the rounds by number of policies, NoRBAC included.
+	// EnvoyCosts holds the result of each round by policy count, including
+	// NoRBAC.
 	EnvoyCosts map[int][]Cost
-	// Folders has the runs of waypoint authz by number of policies and verb.
+	// SubcommandRuns holds the runs of "waypoint authz" by policy count and
+	// subcommand name.
 	SubcommandRuns map[int]map[string][]CommandUsage
 }
 
-// Units that benchmarks report besides go test's, and what benchfmt makes of them.
+// The custom unit in which the benchmarks report CPU time, and the form to
+// which benchfmt normalizes it.
 const (
-	CPUUnit        = "cpu-ns/op" // the processor time of the process
+	CPUUnit        = "cpu-ns/op" // CPU time of the process
 	cpuSecondsUnit = "cpu-sec/op"
 )
 
-// Target is a promise about one figure: at most, or below.
+// A Target is an upper limit for one benchmark result.
 type Target struct {
 	Description     string
 	Benchmark, Unit string
-	Limit           float64 // as the unit has it
-	LimitLabel      string  // Most, as people write it
+	Limit           float64 // expressed in Unit
+	LimitLabel      string  // Limit as shown in the report
 }
 
-// Targets are those of the library. The last is about the difference of two benchmarks, with "-" between them. Compiling,
-// which uses several processors, is the wall-clock time, or the processor time of all of them together where that is less because
-// others had the processors meanwhile.
+// Targets lists the performance targets of the policy library. The last target
+// limits the difference between two benchmarks, whose names are joined by "-".
+// Compilation uses several CPUs, so its result is the lower of wall-clock time
+// and total CPU time, which excludes delays caused by other processes.
 var Targets = []Target{
 	{"Decision with one GET-only policy", "Target/decide/set=get-only", cpuSecondsUnit, 50e-9, "< 50 ns"},
 	{"Allocations per decision with one policy", "Target/decide/set=get-only", "allocs/op", 0, "0"},
@@ -62,14 +68,15 @@ var Targets = []Target{
 		"at most 1 µs more"},
 }
 
-// Result is a target with what was measured.
+// A Result is a [Target] together with its measured value.
 type Result struct {
 	Target
 	Measured float64
 	Met      bool
 }
 
-// Medians are the medians of all counts, by benchmark and unit.
+// Medians returns the median over all runs in r.EngineOutput, by benchmark name
+// and unit.
 func (r *Report) Medians() (map[string]map[string]float64, error) {
 	all := map[string]map[string][]float64{}
 	reader := benchfmt.NewReader(bytes.NewReader(r.EngineOutput), "own")
@@ -79,7 +86,7 @@ func (r *Report) Medians() (map[string]map[string]float64, error) {
 			return nil, record
 		case *benchfmt.Result:
 			name := string(record.Name)
-			if i := strings.LastIndexByte(name, '-'); i > 0 { // the number of processors
+			if i := strings.LastIndexByte(name, '-'); i > 0 { // strip the GOMAXPROCS suffix
 				name = name[:i]
 			}
 			if all[name] == nil {
@@ -106,7 +113,8 @@ func median[T float64 | time.Duration](values []T) T {
 	return (sorted[(n-1)/2] + sorted[n/2]) / 2
 }
 
-// Check compares with the targets. A benchmark that is not there is an error: then nothing was checked.
+// Check compares the measurements with the targets. It returns an error if a
+// benchmark is missing, because its target could not be checked.
 func (r *Report) Check() ([]Result, error) {
 	medians, err := r.Medians()
 	if err != nil {
@@ -146,7 +154,7 @@ func (r *Report) Check() ([]Result, error) {
 	return append(results, folders...), err
 }
 
-// Write writes the report as Markdown.
+// Write writes the report to w as Markdown.
 func (r *Report) Write(w io.Writer) error {
 	medians, err := r.Medians()
 	if err != nil {
@@ -180,7 +188,7 @@ request with and without RBAC, and the difference. A number in parentheses is th
 	row := func(name string, of func(n int) float64) {
 		fmt.Fprintf(&b, "| %s |", name)
 		for _, n := range PolicyCounts {
-			if of(n) <= 0 { // a difference that is less than the disturbances
+			if of(n) <= 0 { // the difference is below the noise
 				fmt.Fprint(&b, " not measurable |")
 				continue
 			}
@@ -231,7 +239,8 @@ func engineBenchmarkName(engine string, n int) string {
 	return fmt.Sprintf("Engines/engine=%s/policies=%d", engine, n)
 }
 
-// times writes a ratio with two or three figures.
+// formatRatio formats ratio with two significant digits, or as an integer if it
+// is 100 or more.
 func formatRatio(ratio float64) string {
 	if ratio >= 100 {
 		return strconv.FormatFloat(math.Round(ratio), 'f', 0, 64)
@@ -239,7 +248,8 @@ func formatRatio(ratio float64) string {
 	return strconv.FormatFloat(ratio, 'g', 2, 64)
 }
 
-// envoy is the median of the rounds, in seconds.
+// envoySeconds returns Envoy's median CPU time per request with n policies, in
+// seconds.
 func (r *Report) envoySeconds(n int) float64 {
 	var rounds []time.Duration
 	for _, c := range r.EnvoyCosts[n] {

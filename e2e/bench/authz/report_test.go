@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// measured is what a run might print; decide is the time of a decision about the exact set.
+// fakeBenchmarkOutput returns plausible benchmark output. decide is the CPU
+// time of one decision on the exact-match set, in nanoseconds.
 func fakeBenchmarkOutput(decide string) []byte {
 	var b strings.Builder
 	line := func(name, cpu, rest string) {
@@ -27,7 +28,8 @@ func fakeBenchmarkOutput(decide string) []byte {
 	return []byte(b.String())
 }
 
-// folders is what a run might measure of waypoint authz.
+// fakeSubcommandRuns returns plausible measurements of "waypoint authz", in
+// which lint takes the given time.
 func fakeSubcommandRuns(lint time.Duration) map[int]map[string][]CommandUsage {
 	out := map[int]map[string][]CommandUsage{}
 	for i, n := range DirSizes {
@@ -102,7 +104,7 @@ func TestCheckReportsMissedTargets(t *testing.T) {
 	if missed != 2 {
 		t.Errorf("%d missed", missed)
 	}
-	// Without the figures nothing has been checked.
+	// A report without benchmark results must not pass.
 	if _, err := (&Report{EngineOutput: []byte("PASS\n")}).Check(); err == nil {
 		t.Error("no benchmark at all passes")
 	}

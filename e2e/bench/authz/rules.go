@@ -10,14 +10,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// Sizes are the numbers of policies that engines are compared at.
+// PolicyCounts lists the numbers of policies at which the engines are compared.
 var PolicyCounts = []int{1, 1_000, 10_000}
 
-// Rule is a policy that all engines can express: whoever has the principal may use the method on paths that begin with Prefix.
+// A Rule is a policy that all engines can express. It allows Principal to use
+// Method on paths that begin with Prefix.
 type Rule struct{ Name, Method, Prefix, Principal string }
 
-// Rules are n policies. They are tried, by those engines that try one after the other, in the order of their names, so that the
-// one that allows Match is the last.
+// Rules returns n policies. Engines that evaluate policies sequentially do so
+// in name order, and the policy that allows [MatchingRequest] sorts last.
 func Rules(n int) []Rule {
 	rules := make([]Rule, 0, n)
 	for i := range n {
@@ -31,13 +32,15 @@ func Rules(n int) []Rule {
 	return rules
 }
 
-// Request is what is asked of every engine.
+// A Request is the input to a decision, in a form common to all engines.
 type Request struct{ Method, Path, Principal string }
 
-// Match is a request that Rules allow, by the last of them.
+// MatchingRequest is a request that is allowed only by the last policy of
+// [Rules] in name order.
 var MatchingRequest = Request{"GET", "/service0/item", "spiffe://cluster.local/ns/shop/sa/client0"}
 
-// Sample are requests with the verdict that all engines have to give about Rules(n).
+// ExpectedDecisions returns a set of requests and, for each, whether every
+// engine must allow it under Rules(n).
 func ExpectedDecisions(n int) map[Request]bool {
 	last := fmt.Sprint(n - 1)
 	return map[Request]bool{
@@ -56,7 +59,8 @@ func ExpectedDecisions(n int) map[Request]bool {
 	}
 }
 
-// RBAC is a rule set as istiod sends it.
+// RBAC returns rules as an Envoy RBAC configuration, in the form that istiod
+// sends.
 func RBAC(rules []Rule) *rbacv3.RBAC {
 	out := &rbacv3.RBAC{Policies: make(map[string]*rbacv3.Policy, len(rules))}
 	for _, r := range rules {
@@ -68,7 +72,9 @@ func RBAC(rules []Rule) *rbacv3.RBAC {
 	return out
 }
 
-// Exact is the set of the targets: n policies of ten rules, each with a path and a principal of its own.
+// ExactMatchRBAC returns the policy set used by [Targets]: n policies of ten
+// rules each, with a distinct exact path for each rule and a distinct principal
+// for each policy. It also returns a request that the set allows.
 func ExactMatchRBAC(n int) (rules *rbacv3.RBAC, match Request) {
 	rules = &rbacv3.RBAC{Policies: make(map[string]*rbacv3.Policy, 10*n)}
 	for i := range n {
@@ -85,7 +91,7 @@ func ExactMatchRBAC(n int) (rules *rbacv3.RBAC, match Request) {
 	return rules, match
 }
 
-// GetOnly allows GET to everybody.
+// GetOnlyRBAC returns a policy set that allows GET requests from any client.
 func GetOnlyRBAC() *rbacv3.RBAC {
 	return &rbacv3.RBAC{Policies: map[string]*rbacv3.Policy{"ns[default]-policy[allow-get]-rule[0]": {
 		Permissions: []*rbacv3.Permission{allOf(anyOf(headerPermission(":method", exactMatcher("GET"))))},
@@ -94,7 +100,7 @@ func GetOnlyRBAC() *rbacv3.RBAC {
 	}}}
 }
 
-// policy nests as istiod's do.
+// rbacPolicy returns a policy whose conditions are nested as istiod nests them.
 func rbacPolicy(method, path *rbacv3.Permission, principal string) *rbacv3.Policy {
 	peer := &rbacv3.Principal{Identifier: &rbacv3.Principal_FilterState{FilterState: &matcherv3.FilterStateMatcher{
 		Key:     authz.PeerPrincipal,

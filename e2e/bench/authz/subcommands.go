@@ -15,24 +15,31 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil/meshgen"
 )
 
-// Folders are the sizes of the folders that waypoint authz is run with: the second is ten times the first, so that growth with the square would show.
+// DirSizes lists the policy counts of the manifest directories that "waypoint
+// authz" is run on. The second is ten times the first, so that quadratic growth
+// would be visible.
 var DirSizes = []int{2_000, 20_000}
 
-// Verb is a verb of waypoint authz with what it may take.
+// A Subcommand is a subcommand of "waypoint authz" with its arguments and time
+// limits.
 type Subcommand struct {
 	Name string
-	// Args are those after the verb, where DIR is the folder, NEW one with one policy changed, CASES a table of cases, and LOG an access log.
+	// Args are the arguments after the subcommand name. They may contain
+	// placeholders: DIR is the manifest directory, NEW is a copy with one
+	// policy changed, CASES is a file of test cases, and LOG is an access log.
 	Args []string
-	// Most is the time for each of Folders.
+	// TimeLimits holds the maximum run time for each of DirSizes.
 	TimeLimits [2]time.Duration
-	// Exit is the code that it has to end with: then it has found what there is.
+	// ExitCode is the expected exit status. It confirms that the subcommand
+	// produced the expected findings.
 	ExitCode int
 }
 
-// lintMemory is what lint may take of the largest folder.
+// lintMemoryLimit is the maximum memory that lint may use on the largest
+// directory, in bytes.
 const lintMemoryLimit = 500e6
 
-// Verbs are those that read big folders.
+// Subcommands lists the subcommands that read large directories.
 var Subcommands = []Subcommand{
 	{
 		"check", []string{"DIR", "--for", dirService, "--source", dirClient, "--path", "/cart"},
@@ -58,13 +65,15 @@ cases:
 `
 )
 
-// Run is what one run of a verb took.
+// CommandUsage is the time and memory used by one run of a subcommand.
 type CommandUsage struct {
-	Wall, CPU  time.Duration // CPU is of all processors together
-	PeakMemory int64         // bytes, the most that were resident
+	Wall, CPU  time.Duration // CPU is summed over all cores
+	PeakMemory int64         // peak resident bytes
 }
 
-// MeasureFolder runs each verb with a folder of n policies some times.
+// MeasureSubcommands generates a directory with n policies and runs each of
+// [Subcommands] on it rounds times, using the binary at the path waypoint. It
+// returns the runs by subcommand name.
 func MeasureSubcommands(
 	ctx context.Context, waypoint string, n, rounds int,
 ) (runs map[string][]CommandUsage, err error) {
@@ -104,7 +113,9 @@ func MeasureSubcommands(
 	return runs, nil
 }
 
-// large is what else grows with a mesh: an object of many keys, a list of many paths, and a Service for which there are many rules.
+// largeManifests returns manifests whose size grows with the policy count n: an
+// object with many keys, a policy with a long path list, and a Service with
+// many rules.
 func largeManifests(n int) string {
 	var b strings.Builder
 	b.WriteString("apiVersion: v1\nkind: ConfigMap\nmetadata: {name: settings, namespace: large}\ndata:\n")
@@ -126,7 +137,8 @@ func largeManifests(n int) string {
 	return b.String()
 }
 
-// accessLog has requests of which each is for a path of its own, beside one that is asked for again and again.
+// generateAccessLog returns an access log with the given number of lines. Half
+// of the requests have a unique path, and the other half share one path.
 func generateAccessLog(lines int) string {
 	var b strings.Builder
 	for i := range lines {
@@ -141,7 +153,7 @@ func generateAccessLog(lines int) string {
 }
 
 func (v *Subcommand) run(ctx context.Context, waypoint string, args []string) (CommandUsage, error) {
-	cmd := exec.CommandContext(ctx, waypoint, args...) //nolint:gosec // our own binary and arguments
+	cmd := exec.CommandContext(ctx, waypoint, args...) // trusted binary and arguments
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
 	start := time.Now()
@@ -161,7 +173,9 @@ func (v *Subcommand) run(ctx context.Context, waypoint string, args []string) (C
 	return CommandUsage{wall, cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime(), usage.Maxrss * 1024}, nil
 }
 
-// folderTime is the median of the runs in seconds: the wall-clock time, or the processor time where that is less because others had the processors.
+// subcommandSeconds returns the median run time of a subcommand with n
+// policies, in seconds. For each run, it uses the lower of wall-clock time and
+// CPU time, to exclude delays caused by other processes.
 func (r *Report) subcommandSeconds(n int, subcommand string) (float64, error) {
 	var times []time.Duration
 	for _, run := range r.SubcommandRuns[n][subcommand] {
@@ -173,7 +187,8 @@ func (r *Report) subcommandSeconds(n int, subcommand string) (float64, error) {
 	return median(times).Seconds(), nil
 }
 
-// checkFolders compares with the targets of Verbs.
+// checkSubcommands compares the measurements with the time limits in
+// Subcommands and with lintMemoryLimit.
 func (r *Report) checkSubcommands() ([]Result, error) {
 	var out []Result
 	for _, v := range Subcommands {
@@ -201,7 +216,8 @@ func (r *Report) checkSubcommands() ([]Result, error) {
 	return append(out, Result{t, most, most <= t.Limit}), nil
 }
 
-// folderTable shows how time and memory grow.
+// subcommandTable returns a Markdown table of each subcommand's run time at
+// both directory sizes and its memory usage at the larger size.
 func (r *Report) subcommandTable() (string, error) {
 	var b strings.Builder
 	fmt.Fprintf(&b, "| `waypoint authz` | %s | %s | Time ratio | Memory |\n|---|---|---|---|---|\n",

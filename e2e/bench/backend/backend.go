@@ -1,14 +1,20 @@
-// Package backend is the destination node of a measurement: it answers HBONE tunnels and HTTP/1.1 inside them, as a ztunnel and
-// an application behind it would, at the lowest cost that Go allows: the load and the backend share a processor, and what they
-// do not use is what the proxy's clients can offer.
+// Package backend is the destination of the benchmark's traffic. It accepts
+// HBONE tunnels and serves HTTP/1.1 inside them, like a ztunnel with an
+// application behind it. It uses as little CPU as Go allows, because it shares
+// a CPU with the load generator, and the remaining capacity limits the load
+// that can be offered to the proxy.
+//
+// It serves these requests:
 //
 //	GET /           200 with 500 bytes
 //	GET /shop/…     200 with 500 bytes
 //	GET /bytes/<n>  200 with n bytes
-//	POST /upload    200 with 500 bytes, when the body has come
+//	POST /upload    200 with 500 bytes, after the whole body has arrived
 //
-// A tunnel whose first bytes are HTTP/2's preface carries HTTP/2, with GET / and gRPC; one whose first byte is 0 is echoed
-// (http2.go, echo.go). It is not a server for anything else: a request that it does not know ends the tunnel with a reset.
+// A tunnel that begins with the HTTP/2 preface carries HTTP/2, which supports
+// GET / and gRPC (see http2.go). A tunnel whose first byte is 0 is echoed (see
+// echo.go). The backend is not a general-purpose server: it resets the tunnel
+// on any other request.
 package backend
 
 import (
@@ -30,11 +36,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// BodyLength is the length of the usual answer in bytes.
+// BodyLength is the length of the default response body, in bytes.
 const BodyLength = 500
 
-// Options of an HBONE server as ztunnel sets them (observed). A stream beyond the limit is refused and counts as reset; ztunnel
-// refuses any number of them, and Envoy does send many in a burst before it has seen the SETTINGS.
+// H2Options returns the HTTP/2 options that ztunnel's HBONE server was observed
+// to use. The reset limit is effectively disabled. A stream beyond the
+// concurrency limit gets REFUSED_STREAM and counts as a reset, ztunnel
+// tolerates any number of those, and Envoy sends many in a burst before it has
+// received the SETTINGS frame.
 func H2Options() h2.Options {
 	return h2.Options{
 		MaxConcurrentStreams: 200, InitialWindow: 4 << 20, ConnWindow: 16 << 20, MaxFrameSize: 1 << 20,
@@ -43,7 +52,7 @@ func H2Options() h2.Options {
 	}
 }
 
-// Server is the destination node.
+// A Server plays the destination ztunnel and the application behind it.
 type Server struct {
 	listener  net.Listener
 	acceptor  *hbone.Acceptor
@@ -56,7 +65,8 @@ type Server struct {
 	requiredHeader           atomic.Pointer[[]byte]
 }
 
-// Start listens on addr (ip:15008). authority is the only one that CONNECT may name: ztunnel refuses any other.
+// Start starts a Server on addr, which is normally ip:15008. Like ztunnel, the
+// server rejects a CONNECT for any address other than authority.
 func Start(addr, authority string, config *tls.Config) (*Server, error) {
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
@@ -72,28 +82,29 @@ func Start(addr, authority string, config *tls.Config) (*Server, error) {
 	}
 	go func() {
 		defer close(s.done)
-		_ = s.acceptor.Serve(ctx, l) // ends with Close
+		_ = s.acceptor.Serve(ctx, l) // stopped by Close
 	}()
 	return s, nil
 }
 
-// Close ends all connections and waits for the listener.
+// Close stops the listener, waits for it to finish, and closes all connections.
 func (s *Server) Close() {
 	s.cancel()
 	<-s.done
 	s.acceptor.Close()
 }
 
-// Requests is the number of requests inside tunnels since Start.
+// Requests returns the number of requests received inside tunnels since Start.
 func (s *Server) Requests() int64 { return s.requests.Load() }
 
-// Tunnels is the number of CONNECTs that were answered with 200.
+// Tunnels returns the number of CONNECT requests that were accepted with status 200.
 func (s *Server) Tunnels() int64 { return s.tunnels.Load() }
 
-// Connections is the number of HBONE connections that were accepted.
+// Connections returns the number of accepted HBONE connections.
 func (s *Server) Connections() int64 { return s.conns.Load() }
 
-// Err is the first request that was not what the proxy should have sent; nil if there was none.
+// Err returns an error that describes the first unexpected request from the
+// proxy, or nil if there was none.
 func (s *Server) Err() error {
 	if e := s.firstErr.Load(); e != nil {
 		return *e
@@ -101,7 +112,9 @@ func (s *Server) Err() error {
 	return nil
 }
 
-// Want makes every request over HTTP/1.1 whose head is without this field, "name: value", an unexpected one: a filter of the proxy has to add it.
+// RequireHeader makes the server treat every HTTP/1.1 request that lacks the
+// header field, given as "name: value", as unexpected. Use it to verify that a
+// filter of the proxy adds the header.
 func (s *Server) RequireHeader(field string) {
 	line := []byte("\r\n" + field)
 	s.requiredHeader.Store(&line)
@@ -115,7 +128,7 @@ func (s *Server) fail(st *h2.Stream, err error) {
 func (s *Server) serveConnect(st *h2.Stream) {
 	var h message.Head
 	if _, err := st.ReadHead(&h); err != nil {
-		return // the client has gone
+		return // the client disconnected
 	}
 	if h.Method != http.MethodConnect || h.Authority != s.authority {
 		s.fail(st, fmt.Errorf("%s %s: want CONNECT %s", h.Method, h.Authority, s.authority))
@@ -128,10 +141,12 @@ func (s *Server) serveConnect(st *h2.Stream) {
 	s.serveTunnel(st)
 }
 
-// requestLimit is more than any proxy makes of the load's requests.
+// maxRequestHeaderBytes is larger than the headers of any request that a proxy
+// forwards from the load generator.
 const maxRequestHeaderBytes = 2048
 
-// answer serves one request after the other until the client ends.
+// serveTunnel serves the requests in a tunnel sequentially until the client
+// closes it.
 func (s *Server) serveTunnel(st *h2.Stream) {
 	buf := make([]byte, maxRequestHeaderBytes)
 	have := 0
@@ -152,7 +167,7 @@ func (s *Server) serveTunnel(st *h2.Stream) {
 				if errors.Is(err, io.EOF) && have > 0 {
 					s.fail(st, fmt.Errorf("a tunnel ended within a request: %q", buf[:have]))
 				} else if errors.Is(err, io.EOF) {
-					_ = st.CloseWrite(nil) // the peer may have gone
+					_ = st.CloseWrite(nil) // the peer may have disconnected
 				} else {
 					slog.Debug("a tunnel ended", "error", err)
 				}
@@ -187,7 +202,9 @@ func responseHeader(length int64) []byte {
 	return fmt.Appendf(nil, "HTTP/1.1 200 OK\r\ncontent-type: text/plain\r\ncontent-length: %d\r\n\r\n", length)
 }
 
-// respond answers a request whose head has come. rest is what has come after the head; read is how much of it was the body.
+// respond sends the response to a request whose header block has been read.
+// rest holds the bytes received after the header block, and read is the number
+// of those bytes that belonged to the request body.
 func (s *Server) respond(st *h2.Stream, request, rest []byte) (read int, err error) {
 	s.requests.Add(1)
 	if w := s.requiredHeader.Load(); w != nil && !bytes.Contains(request, *w) {
@@ -227,5 +244,5 @@ func writeSizedResponse(st *h2.Stream, n int64) error {
 	return nil
 }
 
-// Addr is the address that it listens on.
+// Addr returns the address that the server listens on.
 func (s *Server) Addr() string { return s.listener.Addr().String() }

@@ -7,10 +7,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 )
 
-// MessageLength is the length of a message of the TCP service in bytes. Its first byte is 0, with which no request begins.
+// EchoMessageLength is the length of a TCP echo message, in bytes. The first
+// byte of a message is 0, which cannot begin an HTTP request.
 const EchoMessageLength = BodyLength
 
-// EchoMessage makes a message of the TCP service.
+// EchoMessage returns a new message for the TCP echo service.
 func EchoMessage() []byte {
 	m := defaultResponse[len(defaultResponse)-EchoMessageLength:]
 	return append([]byte{0}, m[1:]...)
@@ -18,7 +19,8 @@ func EchoMessage() []byte {
 
 func isEcho(read []byte) bool { return len(read) > 0 && read[0] == 0 }
 
-// echo sends back what comes, and counts a request for each whole message.
+// echo writes back everything it receives on st, starting with the bytes in
+// read. It counts each complete message as one request.
 func (s *Server) echo(st *h2.Stream, read []byte) {
 	buf := make([]byte, 16<<10)
 	n, total := copy(buf, read), 0
@@ -32,7 +34,7 @@ func (s *Server) echo(st *h2.Stream, read []byte) {
 		var err error
 		if n, err = st.Read(buf); err != nil {
 			if errors.Is(err, io.EOF) {
-				_ = st.CloseWrite(nil) // the peer may have gone
+				_ = st.CloseWrite(nil) // the peer may have disconnected
 			}
 			return
 		}

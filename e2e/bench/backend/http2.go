@@ -14,21 +14,24 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 )
 
-// Unary is the method of the gRPC service, and MessageSize the length of its answer's message in bytes, the prefix not included.
+// UnaryMethod is the path of the gRPC service's only method. GRPCMessageSize is
+// the length of its response message in bytes, excluding the gRPC prefix.
 const (
 	UnaryMethod     = "/bench.Echo/Unary"
 	GRPCMessageSize = 100
 )
 
-// GRPCPrefix is how long the prefix of a gRPC message is: a flag and its length.
+// GRPCPrefixLength is the length of the prefix of a gRPC message, which holds
+// the compression flag and the message length.
 const GRPCPrefixLength = 5
 
-// GRPCMessage makes a message that is not compressed.
+// GRPCMessage returns an uncompressed gRPC message of n bytes, preceded by its
+// prefix.
 func GRPCMessage(n int) []byte {
 	return append([]byte{0, byte(n >> 24), byte(n >> 16), byte(n >> 8), byte(n)}, bytes.Repeat([]byte("m"), n)...)
 }
 
-// The answers, as the usual servers make them.
+// Precomputed responses, modeled on those of typical servers.
 var (
 	grpcResponseHeaders = h2lite.EncodeHeaders(
 		[]hpack.HeaderField{{Name: ":status", Value: "200"}, {Name: "content-type", Value: "application/grpc"}},
@@ -39,10 +42,12 @@ var (
 	grpcBody = GRPCMessage(GRPCMessageSize)
 )
 
-// isHTTP2 tells whether the first head of a tunnel is the first line of HTTP/2's preface.
+// isHTTP2 reports whether head, the first header block of a tunnel, is the
+// first line of the HTTP/2 preface.
 func isHTTP2(head []byte) bool { return string(head) == h2lite.Preface[:len("PRI * HTTP/2.0")] }
 
-// serveHTTP2 serves the HTTP/2 connection in a tunnel, of which read has come.
+// serveHTTP2 serves an HTTP/2 connection inside the tunnel st. read holds the
+// bytes that have already been read from st.
 func (s *Server) serveHTTP2(st *h2.Stream, read []byte) {
 	c := &http2Conn{server: s, pendingCalls: map[uint32]bool{}}
 	c.Conn = h2lite.NewServer(st, read)
@@ -54,7 +59,7 @@ func (s *Server) serveHTTP2(st *h2.Stream, read []byte) {
 			return
 		default:
 			if errors.Is(err, io.EOF) {
-				_ = st.CloseWrite(nil) // the peer may have gone
+				_ = st.CloseWrite(nil) // the peer may have disconnected
 			} else {
 				slog.Debug("an HTTP/2 connection in a tunnel ended", "error", err)
 			}
@@ -63,16 +68,16 @@ func (s *Server) serveHTTP2(st *h2.Stream, read []byte) {
 	}
 }
 
-// inner is the server of one HTTP/2 connection.
+// An http2Conn is the server side of an HTTP/2 connection inside a tunnel.
 type http2Conn struct {
 	*h2lite.Conn
 	server       *Server
-	pendingCalls map[uint32]bool // streams with a gRPC call whose message has not come whole
+	pendingCalls map[uint32]bool // gRPC streams with an incomplete request
 }
 
 var errUnexpectedRequest = errors.New("unexpected request")
 
-// OnHead implements [h2lite.Handler].
+// OnHeaders implements [h2lite.Handler].
 func (c *http2Conn) OnHeaders(stream uint32, fields []hpack.HeaderField, end bool) error {
 	var method, path string
 	for _, f := range fields {

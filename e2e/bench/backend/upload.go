@@ -10,7 +10,9 @@ import (
 
 var contentLengthPrefix = []byte("\r\ncontent-length:")
 
-// swallow takes a body, of which rest may be a part, and answers. read is how much of rest was the body.
+// serveUpload discards the request body and sends the default response. rest
+// holds the bytes received after the header block, and read is the number of
+// those bytes that belonged to the body.
 func (s *Server) serveUpload(st *h2.Stream, request, rest []byte) (read int, err error) {
 	n, err := parseContentLength(request)
 	if err != nil {
@@ -32,7 +34,9 @@ func (s *Server) serveUpload(st *h2.Stream, request, rest []byte) (read int, err
 	return read, err
 }
 
-// bodyLength reads content-length of a head, which every proxy is to send: the load's uploads are not chunked.
+// parseContentLength returns the Content-Length in the header block head. Every
+// proxy is expected to send that header, because the load generator's uploads
+// are not chunked.
 func parseContentLength(head []byte) (int64, error) {
 	i := bytes.Index(bytes.ToLower(head), contentLengthPrefix)
 	if i < 0 {

@@ -9,18 +9,21 @@ import (
 	"golang.org/x/net/http2/hpack"
 )
 
-// Handler takes what comes on a connection. It may call [Conn.Head] and [Conn.Data].
+// A Handler receives the headers and data that arrive on a connection. Its
+// methods may call [Conn.QueueHeaders] and [Conn.QueueData].
 type Handler interface {
-	// OnHead is called for a head or trailers; fields are valid during the call.
+	// OnHeaders is called for each block of headers or trailers. fields is
+	// valid only during the call.
 	OnHeaders(stream uint32, fields []hpack.HeaderField, end bool) error
-	// OnData is called for a part of a body; p is valid during the call.
+	// OnData is called for each chunk of a body. p is valid only during the
+	// call.
 	OnData(stream uint32, p []byte, end bool) error
 }
 
-// Preface is what a client begins with (RFC 9113, 3.4).
+// Preface is the client connection preface (RFC 9113, Section 3.4).
 const Preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
-// Frame types, flags and settings (RFC 9113, 6).
+// Frame types, flags and settings (RFC 9113, Section 6).
 const (
 	frameData         = 0
 	frameHeaders      = 1
@@ -42,33 +45,35 @@ const (
 	settingInitialWindow = 4
 
 	frameHeaderLen        = 9
-	maxFrameSize          = 16 << 10 // of this side: the default
-	hpackTableSize        = 4 << 10  // of either side's HPACK table: the default
+	maxFrameSize          = 16 << 10 // for this side; the protocol default
+	hpackTableSize        = 4 << 10  // for both sides; the protocol default
 	initialConnWindow     = 64<<10 - 1
-	streamWindow          = 1 << 20 // more than any message of a measurement
+	streamWindow          = 1 << 20 // larger than any benchmark message
 	connWindow            = 1 << 30
-	windowUpdateThreshold = 1 << 24 // so many bytes are taken before the connection's window is opened again
+	windowUpdateThreshold = 1 << 24 // bytes received per WINDOW_UPDATE
 )
 
-// Conn is one side of a connection. One goroutine uses it.
+// A Conn is one side of an HTTP/2 connection. It is not safe for concurrent
+// use.
 type Conn struct {
 	rw             io.ReadWriter
-	pendingPreface string // what is still to come of it
+	pendingPreface string // part of the preface not yet received
 
 	readBuf       []byte
-	readLen       int // in[:have] came and is no whole frame yet
+	readLen       int // readBuf[:readLen] is a partial frame
 	writeBuf      []byte
-	blockedFrames []byte // whole frames that wait for the peer's window, in order
-	sendWindow    int64  // what the peer takes on the connection
-	unackedBytes  uint32 // bytes of DATA since the last WINDOW_UPDATE
+	blockedFrames []byte // frames waiting for window, in order
+	sendWindow    int64  // the peer's connection window
+	unackedBytes  uint32 // DATA bytes since the last WINDOW_UPDATE
 
 	dec           *hpack.Decoder
 	fields        []hpack.HeaderField
 	indexedBlocks *HeaderBlocks
-	blocksSent    int // so many blocks of heads went out
+	blocksSent    int // number of indexedBlocks already sent
 }
 
-// NewClient makes the client's end. Nothing is written before [Conn.Flush] or [Conn.Step].
+// NewClient returns the client side of a connection over rw. Nothing is written
+// until [Conn.Flush] or [Conn.Step] is called.
 func NewClient(rw io.ReadWriter) *Conn {
 	c := newConn(rw)
 	c.writeBuf = append(c.writeBuf, Preface...)
@@ -76,7 +81,8 @@ func NewClient(rw io.ReadWriter) *Conn {
 	return c
 }
 
-// NewServer makes the server's end. read is what has been read of rw already, nil for nothing.
+// NewServer returns the server side of a connection over rw. read holds any
+// bytes that have already been read from rw, and may be nil.
 func NewServer(rw io.ReadWriter, read []byte) *Conn {
 	c := newConn(rw)
 	c.pendingPreface = Preface
@@ -97,7 +103,7 @@ func newConn(rw io.ReadWriter) *Conn {
 func (c *Conn) queueSettings(settings ...uint32) {
 	var p []byte
 	for i := 0; i < len(settings); i += 2 {
-		p = binary.BigEndian.AppendUint16(p, uint16(settings[i])) //nolint:gosec // a small constant
+		p = binary.BigEndian.AppendUint16(p, uint16(settings[i])) // a small constant
 		p = binary.BigEndian.AppendUint32(p, settings[i+1])
 	}
 	c.writeBuf = appendFrame(c.writeBuf, frameSettings, 0, 0, p)
@@ -112,7 +118,8 @@ func appendFrame(b []byte, typ, flags byte, stream uint32, p []byte) []byte {
 	return append(b, p...)
 }
 
-// Head appends block i of h.
+// QueueHeaders queues a HEADERS frame with block i of h. If end is true, the
+// frame ends the stream.
 func (c *Conn) QueueHeaders(stream uint32, h *HeaderBlocks, i int, end bool) {
 	flags := byte(flagEndHeaders)
 	if end {
@@ -121,7 +128,8 @@ func (c *Conn) QueueHeaders(stream uint32, h *HeaderBlocks, i int, end bool) {
 	c.queueFrame(frameHeaders, flags, stream, c.encodedBlock(h, i))
 }
 
-// Data appends a part of a body, at most 16 KiB.
+// QueueData queues a DATA frame with p, which must not exceed 16 KiB. If end is
+// true, the frame ends the stream.
 func (c *Conn) QueueData(stream uint32, p []byte, end bool) {
 	flags := byte(0)
 	if end {
@@ -130,7 +138,8 @@ func (c *Conn) QueueData(stream uint32, p []byte, end bool) {
 	c.queueFrame(frameData, flags, stream, p)
 }
 
-// send appends a frame, or holds it back, and all after it, while the peer's window is shut.
+// queueFrame appends a frame to the write buffer. If the peer's window is too
+// small, the frame and all later frames are held in blockedFrames.
 func (c *Conn) queueFrame(typ, flags byte, stream uint32, p []byte) {
 	switch {
 	case len(c.blockedFrames) > 0 || typ == frameData && int64(len(p)) > c.sendWindow:
@@ -142,7 +151,8 @@ func (c *Conn) queueFrame(typ, flags byte, stream uint32, p []byte) {
 	c.writeBuf = appendFrame(c.writeBuf, typ, flags, stream, p)
 }
 
-// release sends what was held back, as far as the window goes.
+// releaseBlockedFrames moves blocked frames to the write buffer, as far as the
+// peer's window allows.
 func (c *Conn) releaseBlockedFrames() {
 	at := 0
 	for at < len(c.blockedFrames) {
@@ -161,7 +171,7 @@ func (c *Conn) releaseBlockedFrames() {
 
 func frameLen(b []byte) int { return int(b[0])<<16 | int(b[1])<<8 | int(b[2]) }
 
-// Flush writes what was appended.
+// Flush writes the queued frames.
 func (c *Conn) Flush() error {
 	if len(c.writeBuf) == 0 {
 		return nil
@@ -171,13 +181,15 @@ func (c *Conn) Flush() error {
 	return err
 }
 
-// Step writes what was appended, reads once, handles what has come, and writes what the handler has appended. io.EOF: the peer
-// ended between frames.
+// Step flushes the queued frames, reads at most once, passes the complete
+// frames to h, and flushes the frames that h queued. It returns io.EOF if the
+// peer closed the connection between frames.
 func (c *Conn) Step(h Handler) error {
 	if err := c.Flush(); err != nil {
 		return err
 	}
-	// What has been read before is handled first: it may be all that comes.
+	// Handle buffered frames before reading, because the peer may send nothing
+	// more.
 	if err := c.handleFrames(h); err != nil {
 		return err
 	}
@@ -197,7 +209,7 @@ func (c *Conn) Step(h Handler) error {
 	return c.Flush()
 }
 
-// frames handles what has come whole.
+// handleFrames handles all complete frames in the read buffer.
 func (c *Conn) handleFrames(h Handler) error {
 	b := c.readBuf[:c.readLen]
 	if n := min(len(b), len(c.pendingPreface)); n > 0 {
@@ -233,7 +245,7 @@ func (c *Conn) handleFrame(h Handler, typ, flags byte, stream uint32, p []byte) 
 	end := flags&flagEndStream != 0
 	switch typ {
 	case frameData:
-		c.unackedBytes += uint32(len(p)) //nolint:gosec // at most maxFrame
+		c.unackedBytes += uint32(len(p)) // at most maxFrameSize
 		p, err := unpad(flags, p, 0)
 		if err != nil {
 			return err
@@ -287,7 +299,8 @@ func (c *Conn) handleHeaders(h Handler, flags byte, stream uint32, p []byte) err
 	return h.OnHeaders(stream, c.fields, flags&flagEndStream != 0)
 }
 
-// unpad takes the padding off, and skip bytes before what is meant.
+// unpad returns the frame payload p without its padding and without the skip
+// bytes that precede the content.
 func unpad(flags byte, p []byte, skip int) ([]byte, error) {
 	pad := 0
 	if flags&flagPadded != 0 && len(p) > 0 {
@@ -299,7 +312,9 @@ func unpad(flags byte, p []byte, skip int) ([]byte, error) {
 	return p[skip : len(p)-pad], nil
 }
 
-// onSettings heeds what may change what this side does.
+// handleSettings acknowledges the peer's SETTINGS frame. It returns an error if
+// the peer's header table or stream window is too small for this
+// implementation.
 func (c *Conn) handleSettings(flags byte, p []byte) error {
 	if flags&flagAck != 0 {
 		return nil

@@ -16,7 +16,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/bench/h2lite"
 )
 
-// collect is a client that sends n requests, one after the other, and keeps what came.
+// A collectingClient sends a fixed number of sequential requests and records
+// the responses.
 type collectingClient struct {
 	t         *testing.T
 	c         *h2lite.Conn
@@ -74,13 +75,14 @@ func tcpPair(t *testing.T) (client, server net.Conn) {
 	return client, server
 }
 
-// The client against another implementation's server, with more bytes than the first window of the connection holds.
+// TestClientAgainstXNet runs the client against the x/net/http2 server, with
+// more data than fits in the initial connection window.
 func TestClientAgainstXNet(t *testing.T) {
 	client, server := tcpPair(t)
 	const requests, size = 200, 1000
 	go (&http2.Server{}).ServeConn(server, &http2.ServeConnOpts{
 		Context: context.Background(), Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			body, _ := io.ReadAll(r.Body) // what came shows
+			body, _ := io.ReadAll(r.Body) // a short read fails the check below
 			if string(body) != "ping" || r.URL.Path != "/x" || r.Host != "service" ||
 				r.Header.Get("X-Long") != "some value" {
 				w.WriteHeader(http.StatusBadRequest)
@@ -110,7 +112,8 @@ func TestClientAgainstXNet(t *testing.T) {
 	}
 }
 
-// answer is a server that answers in gRPC's form: head, data, trailers.
+// A grpcStyleServer responds to each request with headers, data and trailers,
+// as a gRPC server does.
 type grpcStyleServer struct {
 	c             *h2lite.Conn
 	headers       *h2lite.HeaderBlocks
@@ -139,8 +142,8 @@ func (a *grpcStyleServer) reply(stream uint32) {
 	a.c.QueueHeaders(stream, a.headers, 1, true)
 }
 
-// The server against another implementation's client, which has answers under way at the same time and a window of 64 KiB only
-// for all of them.
+// TestServerAgainstXNet runs the server against the x/net/http2 client, with
+// many concurrent responses that together exceed a 64 KiB connection window.
 func TestServerAgainstXNet(t *testing.T) {
 	client, server := tcpPair(t)
 	a := &grpcStyleServer{c: h2lite.NewServer(server, nil), body: bytes.Repeat([]byte("y"), 9000),
@@ -148,7 +151,7 @@ func TestServerAgainstXNet(t *testing.T) {
 			[]hpack.HeaderField{{Name: ":status", Value: "200"}, {Name: "content-type", Value: "application/grpc"}},
 			[]hpack.HeaderField{{Name: "grpc-status", Value: "0"}})}
 	go func() {
-		for a.c.Step(a) == nil { //nolint:revive // ends with the connection
+		for a.c.Step(a) == nil { //nolint:revive // until the connection closes
 		}
 	}()
 	cc, err := (&http2.Transport{AllowHTTP: true}).NewClientConn(client)
@@ -169,7 +172,7 @@ func TestServerAgainstXNet(t *testing.T) {
 
 func checkRoundTrip(cc *http2.ClientConn, size int) error {
 	req, err := http.NewRequest(http.MethodPost, "http://service/x",
-		bytes.NewReader(make([]byte, 100))) //nolint:noctx // the connection has a deadline
+		bytes.NewReader(make([]byte, 100))) // the connection has a deadline
 	if err != nil {
 		return err
 	}
@@ -178,7 +181,7 @@ func checkRoundTrip(cc *http2.ClientConn, size int) error {
 		return err
 	}
 	body, err := io.ReadAll(resp.Body)
-	_ = resp.Body.Close() // read to its end
+	_ = resp.Body.Close() // already read to EOF
 	if err != nil || len(body) != size || resp.Trailer.Get("Grpc-Status") != "0" {
 		return fmt.Errorf("%d bytes, trailer %v, error %w", len(body), resp.Trailer, err)
 	}

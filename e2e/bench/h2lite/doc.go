@@ -1,10 +1,17 @@
-// Package h2lite is as much of HTTP/2 as load and backend need inside a tunnel, at the lowest cost: what they do not use of the
-// processor that they share is what the proxy's clients can offer.
+// Package h2lite implements the minimum of HTTP/2 that the load generator and
+// the backend need inside a tunnel. It uses as little CPU as possible, because
+// the two share a CPU, and the remaining capacity limits the load that can be
+// offered to the proxy.
 //
-// One goroutine runs a connection with all of its streams: [Conn.Step] reads once, hands every frame that has come whole to a
-// [Handler], and writes what the handler has appended in one go. Heads are encoded once for all connections ([EncodeHeads]), as
-// an ordinary HPACK encoder does it: the first of a connection fills the dynamic table, the later ones refer to it.
+// A single goroutine drives a connection and all of its streams. [Conn.Step]
+// reads once, passes every complete frame to a [Handler], and sends the frames
+// that the handler queued in one write. Headers are encoded once for all
+// connections ([EncodeHeaders]), with the same result as an ordinary HPACK
+// encoder: the first block on a connection fills the dynamic table, and later
+// blocks refer to it.
 //
-// It is no implementation for anything else. Heads are to fit into one frame, messages into a stream's first window; a reset, a
-// GOAWAY or a frame that breaks a rule ends the connection with an error, since none of them may happen in a measurement.
+// This is not a general-purpose implementation. A header block must fit in one
+// frame, and a message must fit in a stream's initial window. A reset, a GOAWAY
+// or an invalid frame terminates the connection with an error, because none of
+// them may occur during a measurement.
 package h2lite

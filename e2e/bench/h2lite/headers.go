@@ -6,12 +6,14 @@ import (
 	"golang.org/x/net/http2/hpack"
 )
 
-// Heads are header blocks in the order in which a connection first sends them. They are immutable: connections share them.
+// HeaderBlocks holds HPACK-encoded header blocks, in the order in which a
+// connection first sends them. It is immutable, so connections can share it.
 type HeaderBlocks struct {
 	firstUse, repeatUse, unindexed [][]byte
 }
 
-// EncodeHeads encodes lists of fields, names in lower case, pseudo-header fields first.
+// EncodeHeaders encodes each header list as one block. Names must be in lower
+// case, and pseudo-headers must precede the other headers.
 func EncodeHeaders(lists ...[]hpack.HeaderField) *HeaderBlocks {
 	var h HeaderBlocks
 	var b bytes.Buffer
@@ -27,17 +29,20 @@ func EncodeHeaders(lists ...[]hpack.HeaderField) *HeaderBlocks {
 	return &h
 }
 
-// encode returns one block. plain: nothing is put into the dynamic table, and nothing taken from it.
+// encodeBlock returns the HPACK encoding of list. If plain is true, the block
+// neither adds to the dynamic table nor refers to it.
 func encodeBlock(b *bytes.Buffer, enc *hpack.Encoder, list []hpack.HeaderField, plain bool) []byte {
 	b.Reset()
 	for _, f := range list {
 		f.Sensitive = plain
-		_ = enc.WriteField(f) // a buffer takes everything
+		_ = enc.WriteField(f) // writing to a buffer cannot fail
 	}
 	return bytes.Clone(b.Bytes())
 }
 
-// block returns block i of h for c: the dynamic table belongs to the heads that were sent first.
+// encodedBlock returns the encoding of block i of h that matches the state of
+// c's dynamic table. Only the first HeaderBlocks sent on c uses the dynamic
+// table.
 func (c *Conn) encodedBlock(h *HeaderBlocks, i int) []byte {
 	if c.indexedBlocks == nil {
 		c.indexedBlocks = h

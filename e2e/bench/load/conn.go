@@ -22,22 +22,26 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// Patience is how long one request may take. It is far above any answer of a proxy that is merely slow.
+// RequestTimeout is the maximum time that one request may take. It is far
+// longer than the response time of a proxy that is merely slow.
 const RequestTimeout = 30 * time.Second
 
-// Target is a proxy and what is asked of it.
+// A Target describes a proxy and the service to request through it.
 type Target struct {
-	Addr      string      // of the HBONE port
-	TLS       *tls.Config // the client's
-	Authority string      // in CONNECT: VIP:port
-	LocalAddr net.Addr    // the client's address; nil: any
-	Host      string      // the Host of the requests
-	// CreditWhenRead makes a client that lets the proxy send on when its application has read a third of a window, as ztunnel does (package
-	// peer), and not when something has come: streams that nobody reads use up the connection's window. It costs the client more.
+	Addr      string      // address of the HBONE port
+	TLS       *tls.Config // client TLS configuration
+	Authority string      // CONNECT authority (VIP:port)
+	LocalAddr net.Addr    // source address; nil means any
+	Host      string      // Host header of the requests
+	// CreditWhenRead makes the client grant flow-control credit only after the
+	// application has read a third of the window, as ztunnel does, and not as
+	// soon as data arrives. Unread streams then use up the connection window.
+	// This mode uses package hbonepeer and costs the client more CPU.
 	CreditWhenRead bool
 }
 
-// options of an HBONE client as ztunnel sets them (observed).
+// h2Options returns the HTTP/2 options that ztunnel's HBONE client was observed
+// to use.
 func h2Options() h2.Options {
 	return h2.Options{
 		InitialWindow: 4 << 20, ConnWindow: 16 << 20, MaxFrameSize: 1 << 20, MaxHeaderListSize: 16 << 10,
@@ -49,10 +53,10 @@ func h2Options() h2.Options {
 type Conn struct {
 	target   Target
 	h2       *h2.Conn
-	peerConn *hbonepeer.Conn // in the place of h2, with CreditWhenRead
+	peerConn *hbonepeer.Conn // replaces h2 if CreditWhenRead is set
 }
 
-// Dial connects to the proxy.
+// Dial opens an HBONE connection to the proxy.
 func Dial(ctx context.Context, t Target) (*Conn, error) {
 	d := tls.Dialer{NetDialer: &net.Dialer{LocalAddr: t.LocalAddr, Control: deferPortSelection}, Config: t.TLS}
 	raw, err := d.DialContext(ctx, "tcp", t.Addr)
@@ -64,12 +68,14 @@ func Dial(ctx context.Context, t Target) (*Conn, error) {
 		return &Conn{target: t, peerConn: c}, err
 	}
 	c := &Conn{target: t, h2: h2.NewClient(raw, h2Options())}
-	go func() { _ = c.h2.Serve() }() // its streams tell what went wrong
+	go func() { _ = c.h2.Serve() }() // errors surface on the streams
 	return c, nil
 }
 
-// lateport makes the kernel choose the local port when it knows the destination too. Otherwise a bound address gets a port that
-// no connection had in the last minute, and a row with a new connection for each request runs out of them.
+// deferPortSelection makes the kernel choose the local port at connect time,
+// when the destination is known. Otherwise, a socket with a bound address needs
+// a port that no connection has used in the last minute, and a scenario with a
+// new connection for each request runs out of ports.
 func deferPortSelection(_, _ string, c syscall.RawConn) error {
 	var err error
 	return errors.Join(c.Control(func(fd uintptr) {
@@ -77,7 +83,7 @@ func deferPortSelection(_, _ string, c syscall.RawConn) error {
 	}), err)
 }
 
-// Close ends the connection and its tunnels.
+// Close closes the connection and its tunnels.
 func (c *Conn) Close() {
 	if c.peerConn != nil {
 		c.peerConn.Close()
@@ -87,7 +93,8 @@ func (c *Conn) Close() {
 	<-c.h2.Done()
 }
 
-// Tunnel opens a tunnel, with the headers that ztunnel sends with CONNECT.
+// OpenTunnel opens a tunnel to the target's authority. The CONNECT request has
+// the same headers that ztunnel sends.
 func (c *Conn) OpenTunnel() (*Tunnel, error) {
 	fields := [][2]string{
 		{
@@ -130,36 +137,43 @@ func (c *Conn) OpenTunnel() (*Tunnel, error) {
 	}
 }
 
-// Request is an HTTP/1.1 request and the answer that it must get.
+// A Request is a serialized HTTP/1.1 request together with its expected
+// response.
 type Request struct {
 	Raw        []byte
 	WantStatus int
 	WantLength int64
-	// Body is what the answer must contain; nil: only its length is checked.
+	// WantBody is the expected response body. If it is nil, only the length is
+	// checked.
 	WantBody []byte
-	// Rate bounds how fast the body is read, in bytes per second; 0: no bound.
+	// ReadRate limits how fast the response body is read, in bytes per second.
+	// Zero means no limit.
 	ReadRate int64
 }
 
-// Get is a GET of path that must be answered with 200 and so many bytes.
+// Get returns a GET request for path that expects status 200 and a body of
+// length bytes.
 func (t Target) Get(path string, length int64) *Request {
 	return t.newRequest("GET", path, 200, length, nil)
 }
 
-// denied is what Envoy says to a request that policy refuses.
+// deniedBody is the body of Envoy's response to a request that a policy denies.
 const deniedBody = "RBAC: access denied"
 
-// Refused is a POST that policy must refuse in Envoy's words.
+// DeniedPost returns a POST request for path that expects Envoy's response to
+// an RBAC denial.
 func (t Target) DeniedPost(path string) *Request {
 	return t.newRequest("POST", path, 403, int64(len(deniedBody)), []byte(deniedBody))
 }
 
-// RefusedGet is a GET that policy must refuse.
+// DeniedGet returns a GET request for path that expects Envoy's response to an
+// RBAC denial.
 func (t Target) DeniedGet(path string) *Request {
 	return t.newRequest("GET", path, 403, int64(len(deniedBody)), []byte(deniedBody))
 }
 
-// Upload is a POST with so many bytes, which must be answered as usual.
+// Upload returns a POST request with a body of size bytes that expects the
+// backend's default response.
 func (t Target) Upload(size int64) *Request {
 	head := fmt.Sprintf("POST /upload HTTP/1.1\r\nhost: %s\r\nuser-agent: bench\r\naccept: "+
 		"*/*\r\ncontent-length: %d\r\n\r\n", t.Host, size)
@@ -169,7 +183,7 @@ func (t Target) Upload(size int64) *Request {
 	}
 }
 
-// AddField adds a field, "name: value", to the request's head.
+// AddHeader adds field, given as "name: value", to the request's headers.
 func (r *Request) AddHeader(field string) {
 	r.Raw = bytes.Replace(r.Raw, crlfcrlf, []byte("\r\n"+field+"\r\n\r\n"), 1)
 }
@@ -186,16 +200,18 @@ func (t Target) newRequest(method, path string, status int, length int64, body [
 	}
 }
 
-// Tunnel is a tunnel with an HTTP/1.1 connection inside. One goroutine uses it.
+// A Tunnel is an HBONE tunnel that carries an HTTP/1.1 connection. It is not
+// safe for concurrent use.
 type Tunnel struct {
 	stream tunnelStream
 	buf    []byte
 }
 
-// headLimit is more than any proxy's answer needs.
+// maxResponseHeaderBytes is larger than the response headers of any proxy under
+// test.
 const maxResponseHeaderBytes = 2048
 
-// Do sends a request and takes the whole answer.
+// Do sends r, reads the whole response and checks it against r's expectations.
 func (t *Tunnel) Do(r *Request) error {
 	first, err := t.sendAndReadHeaders(r)
 	if err != nil {
@@ -204,13 +220,15 @@ func (t *Tunnel) Do(r *Request) error {
 	return t.readBody(r, first)
 }
 
-// Hold sends a request and reads no more of the answer than its head.
+// DoAndStall sends r and reads only the response headers, leaving the body
+// unread.
 func (t *Tunnel) DoAndStall(r *Request) error {
 	_, err := t.sendAndReadHeaders(r)
 	return err
 }
 
-// ask sends a request and takes the answer's head. It returns what has come of the body with it.
+// sendAndReadHeaders sends r, then reads and checks the response headers. It
+// returns the part of the body that was read along with them.
 func (t *Tunnel) sendAndReadHeaders(r *Request) (first []byte, err error) {
 	if _, err := t.stream.Write(r.Raw); err != nil {
 		return nil, err
@@ -241,7 +259,8 @@ func (t *Tunnel) sendAndReadHeaders(r *Request) (first []byte, err error) {
 	return t.buf[end+len(crlfcrlf) : have], nil
 }
 
-// body takes the rest of the answer, of which first has come already.
+// readBody reads and checks the rest of the response body for r. first is the
+// part that has already been read.
 func (t *Tunnel) readBody(r *Request, first []byte) error {
 	if int64(len(first)) > r.WantLength {
 		return fmt.Errorf("%d bytes after the answer's end", int64(len(first))-r.WantLength)
@@ -277,7 +296,7 @@ func (t *Tunnel) readBody(r *Request, first []byte) error {
 	return nil
 }
 
-// Echo sends a message and takes it back.
+// Echo sends message and verifies that the same bytes are returned.
 func (t *Tunnel) Echo(message []byte) error {
 	if _, err := t.stream.Write(message); err != nil {
 		return err
@@ -295,7 +314,8 @@ func (t *Tunnel) Echo(message []byte) error {
 	return nil
 }
 
-// Close ends the tunnel as a client does that has had its answer, and waits for the proxy to end it too.
+// Close half-closes the tunnel, as a client does after its last response, and
+// waits for the proxy to close its side.
 func (t *Tunnel) Close() error {
 	if err := t.stream.CloseWrite(nil); err != nil {
 		return err
@@ -311,7 +331,9 @@ func (t *Tunnel) Close() error {
 	}
 }
 
-// orderly takes the error of a tunnel in which nothing was under way any more: the proxy may have ended it by a reset.
+// ignoreBenignReset returns nil if err is a NO_ERROR or CANCEL reset from the
+// proxy, and err otherwise. A proxy may close a tunnel that way when no request
+// is in flight.
 func ignoreBenignReset(err error) error {
 	var reset *message.ResetError
 	if errors.As(err, &reset) && reset.Remote && (reset.Code == message.NoError || reset.Code == message.Cancel) {
@@ -324,7 +346,7 @@ func ignoreBenignReset(err error) error {
 	return err
 }
 
-// Reset gives the tunnel up.
+// Reset aborts the tunnel with the error code CANCEL.
 func (t *Tunnel) Reset() { t.stream.Reset(message.Cancel) }
 
 func noEOF(err error) error {
@@ -339,7 +361,8 @@ var (
 	contentLengthPrefix = []byte("content-length:")
 )
 
-// parseHead reads status and content-length of a head, which is all that is needed.
+// parseResponseHeader returns the status and the Content-Length of the response
+// header block h. It ignores all other headers.
 func parseResponseHeader(h []byte) (status int, length int64, err error) {
 	line, rest, _ := bytes.Cut(h, crlfcrlf[:2])
 	if len(line) < 12 || !bytes.HasPrefix(line, []byte("HTTP/1.1 ")) {

@@ -1,22 +1,30 @@
-// Package load is the client of a measurement: HBONE connections, tunnels on them, and requests inside, at little cost and
-// with every answer checked.
+// Package load is the benchmark's load generator. It opens HBONE connections,
+// opens tunnels on them and sends requests inside the tunnels. It uses little
+// CPU and checks every response.
 //
-//	Conn     one TLS connection to the proxy
-//	Tunnel   one CONNECT stream on it, with one HTTP/1.1 connection inside
-//	Closed   each tunnel sends its next request when it has its answer
-//	Echoes   the same without HTTP: messages that come back
-//	Open     requests are due at fixed times, whatever the proxy does
-//	Streams  each HTTP/2 connection in a tunnel has so many streams under way
-//	Churn    a new tunnel for each request
-//	Fresh    a new TLS connection for each request
-//	Wrk      wrk, through an Entry that carries its connections in tunnels
+// The main types and load patterns are:
 //
-// The client's HTTP/2 is the waypoint's own engine with a ztunnel's settings. Tests have package peer, which is as strict as a ztunnel and takes more of the
-// processors: here that would be missing for the proxy that is measured. Rows about credit take it even so ([Target.CreditWhenRead]).
+//	Conn                a TLS connection to the proxy
+//	Tunnel              a CONNECT stream that carries one HTTP/1.1 connection
+//	RunClosedLoop       each tunnel sends its next request after each response
+//	RunEchoLoop         a closed loop of TCP messages that are echoed
+//	RunOpenLoop         requests are due at fixed times, regardless of responses
+//	RunStreamLoop       each tunneled HTTP/2 connection has n streams in flight
+//	RunTunnelChurn      a new tunnel for each request
+//	RunConnectionChurn  a new TLS connection for each request
+//	Wrk                 wrk, with a Forwarder that tunnels its connections
 //
-// A wrong status or length, a lost tunnel or a request that takes longer than [Patience] ends a run with an error: figures of a
-// run that went wrong do not exist.
+// The outer HTTP/2 connection uses the waypoint's own engine with ztunnel's
+// settings. Tests use package hbonepeer, which is as strict as ztunnel but
+// needs more CPU, and here that would take CPU away from the proxy under test.
+// Scenarios about flow control use it nevertheless ([Target.CreditWhenRead]).
 //
-// Latency in the open loop counts from the moment at which a request was due, not from when it could be sent. Otherwise a
-// proxy that stops for a while would be asked less during that while and look better than it is (coordinated omission).
+// A wrong status or length, a lost tunnel, or a request that takes longer than
+// [RequestTimeout] fails the run with an error. A failed run has no valid
+// results.
+//
+// In an open loop, latency is measured from the time a request was due, not
+// from the time it could be sent. Otherwise, a proxy that stalls would receive
+// fewer requests during the stall and appear faster than it is (coordinated
+// omission).
 package load

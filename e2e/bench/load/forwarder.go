@@ -8,8 +8,10 @@ import (
 	"sync"
 )
 
-// Entry is the client's side of HBONE for programs that know nothing of it: it carries each connection to a TCP port in a tunnel
-// of its own, as a ztunnel does, and opens another HBONE connection when those that there are have no room.
+// A Forwarder is an HBONE client for programs that do not support HBONE. Like
+// ztunnel, it accepts TCP connections and carries each in a separate tunnel. It
+// opens another HBONE connection when the existing ones are at their stream
+// limit.
 type Forwarder struct {
 	target   Target
 	listener net.Listener
@@ -20,7 +22,8 @@ type Forwarder struct {
 	tunnelErr error
 }
 
-// NewEntry listens on addr until Close.
+// NewForwarder returns a Forwarder that listens on addr and opens tunnels to t
+// until it is closed.
 func NewForwarder(addr string, t Target) (*Forwarder, error) {
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
@@ -31,7 +34,7 @@ func NewForwarder(addr string, t Target) (*Forwarder, error) {
 		for {
 			c, err := l.Accept()
 			if err != nil {
-				return // closed
+				return // the listener was closed
 			}
 			e.serving.Go(func() { e.forward(c) })
 		}
@@ -39,12 +42,12 @@ func NewForwarder(addr string, t Target) (*Forwarder, error) {
 	return e, nil
 }
 
-// Addr is the address that it listens on.
+// Addr returns the address that the forwarder listens on.
 func (e *Forwarder) Addr() string { return e.listener.Addr().String() }
 
-// Close ends it, with all connections.
+// Close stops the forwarder and closes all of its connections.
 func (e *Forwarder) Close() {
-	_ = e.listener.Close() // nothing else can be done
+	_ = e.listener.Close() // best effort
 	e.mu.Lock()
 	conns := e.conns
 	e.mu.Unlock()
@@ -52,7 +55,8 @@ func (e *Forwarder) Close() {
 	e.serving.Wait()
 }
 
-// Err is the first connection that could not be carried; nil if there was none.
+// Err returns the errors from all tunnels that could not be opened, or nil if
+// there were none.
 func (e *Forwarder) Err() error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -62,7 +66,7 @@ func (e *Forwarder) Err() error {
 func (e *Forwarder) forward(c net.Conn) {
 	t, err := e.openTunnel()
 	if err != nil {
-		_ = c.Close() // its client sees the end
+		_ = c.Close() // the client sees EOF
 		e.mu.Lock()
 		e.tunnelErr = errors.Join(e.tunnelErr, err)
 		e.mu.Unlock()
@@ -70,19 +74,22 @@ func (e *Forwarder) forward(c net.Conn) {
 	}
 	var up sync.WaitGroup
 	up.Go(func() {
-		_, _ = io.Copy(t.stream, c) // the client ends when it likes
+		_, _ = io.Copy(t.stream, c) // the client may close at any time
 		_ = t.stream.CloseWrite(nil)
 	})
-	_, _ = io.Copy(struct{ io.Writer }{c}, t.stream) // as above; without the wrapper c would read for itself, by buffers of its own
+	// The client may close at any time. The wrapper hides c's ReadFrom method,
+	// which would use separate buffers.
+	_, _ = io.Copy(struct{ io.Writer }{c}, t.stream)
 	_ = c.Close()
 	up.Wait()
-	t.Reset() // what is not ended yet
+	t.Reset() // abort the stream if it is still open
 }
 
-// tunnel opens one on a connection that has room.
+// openTunnel opens a tunnel on a connection that has capacity, and dials a new
+// connection if none has.
 func (e *Forwarder) openTunnel() (*Tunnel, error) {
 	e.mu.Lock()
-	defer e.mu.Unlock() // also while it dials: others may find room there
+	defer e.mu.Unlock() // held while dialing, to share the result
 	for _, c := range e.conns {
 		if c.h2.CanOpen() {
 			return c.OpenTunnel()

@@ -10,7 +10,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/bench/load"
 )
 
-// More connections than two HBONE connections to the backend have room for, from a client that has never heard of HBONE.
+// TestForwarderTunnelsConnections verifies that a plain HTTP client can open
+// more connections through a Forwarder than two HBONE connections to the
+// backend can carry.
 func TestForwarderTunnelsConnections(t *testing.T) {
 	target, b := startBackend(t)
 	e, err := load.NewForwarder("127.0.0.1:0", target)
@@ -25,15 +27,15 @@ func TestForwarderTunnelsConnections(t *testing.T) {
 	begun.Add(conns)
 	for range conns {
 		all.Go(func() {
-			resp, err := client.Get("http://" + e.Addr() + "/") //nolint:noctx // the server is in this process
+			resp, err := client.Get("http://" + e.Addr() + "/") // in-process test server
 			begun.Done()
 			if err != nil {
 				t.Error(err)
 				return
 			}
-			begun.Wait() // its connection is in use until the body has been read
+			begun.Wait() // hold the connection until all are open
 			body, err := io.ReadAll(resp.Body)
-			_ = resp.Body.Close() // read to its end
+			_ = resp.Body.Close() // already read to EOF
 			if err != nil || len(body) != backend.BodyLength {
 				t.Errorf("%d bytes, error %v", len(body), err)
 			}

@@ -14,25 +14,27 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/bench/h2lite"
 )
 
-// Message is a request in HTTP/2 and the answer that it must get.
+// An HTTP2Request is an HTTP/2 request together with its expected response.
 type HTTP2Request struct {
-	Name       string // for errors
+	Name       string // used in error messages
 	Headers    *h2lite.HeaderBlocks
-	Body       []byte // nil: the head ends the stream
+	Body       []byte // if nil, the headers end the stream
 	WantStatus string
-	WantLength int // of the answer's body
-	// GRPC is the grpc-status that the answer must have; "": it must have none.
+	WantLength int // length of the response body
+	// WantGRPCStatus is the expected grpc-status. If it is empty, the response
+	// must not have one.
 	WantGRPCStatus string
 }
 
-// HTTP2Get is [Target.Get] in HTTP/2.
+// HTTP2Get is the HTTP/2 equivalent of [Target.Get].
 func (t Target) HTTP2Get(path string, length int) *HTTP2Request {
 	return &HTTP2Request{
 		Name: "GET " + path, Headers: t.encodeHeaders("GET", path), WantStatus: "200", WantLength: length,
 	}
 }
 
-// HTTP2Refused is [Target.Refused] in HTTP/2.
+// HTTP2Denied returns an HTTP/2 request that expects Envoy's response to an
+// RBAC denial.
 func (t Target) HTTP2Denied(method, path string) *HTTP2Request {
 	return &HTTP2Request{
 		Name: method + " " + path, Headers: t.encodeHeaders(method, path), WantStatus: "403",
@@ -40,7 +42,9 @@ func (t Target) HTTP2Denied(method, path string) *HTTP2Request {
 	}
 }
 
-// Unary is a gRPC call of a method with a message of so many bytes, the prefix not included.
+// UnaryCall returns a unary gRPC call to method. sent and received are the
+// sizes of the request message and the expected response message in bytes,
+// excluding the gRPC prefix.
 func (t Target) UnaryCall(method string, sent, received int) *HTTP2Request {
 	return &HTTP2Request{
 		Name: method, Headers: t.encodeHeaders("POST", method, grpcHeaders...), Body: backend.GRPCMessage(sent),
@@ -48,7 +52,7 @@ func (t Target) UnaryCall(method string, sent, received int) *HTTP2Request {
 	}
 }
 
-// grpcFields are what a gRPC client adds.
+// grpcHeaders are the headers that a gRPC client adds to a request.
 var grpcHeaders = []hpack.HeaderField{
 	{Name: "content-type", Value: "application/grpc"}, {Name: "te", Value: "trailers"},
 }
@@ -61,17 +65,18 @@ func (t Target) encodeHeaders(method, path string, more ...hpack.HeaderField) *h
 	}, more...))
 }
 
-// Inner is an HTTP/2 connection in a tunnel. One goroutine uses it, with any number of streams.
+// An HTTP2Conn is an HTTP/2 client connection inside a tunnel. A single
+// goroutine drives it and all of its streams.
 type HTTP2Conn struct {
 	*h2lite.Conn
 	tunnel       *Tunnel
 	request      *HTTP2Request
-	nextStreamID uint32 // number of the next stream
+	nextStreamID uint32
 	openStreams  map[uint32]*streamState
 	onDone       func(*streamState)
 }
 
-// exchange is one request under way.
+// streamState tracks the response to one in-flight request.
 type streamState struct {
 	startTime  time.Time
 	status     string
@@ -79,14 +84,16 @@ type streamState struct {
 	length     int
 }
 
-// HTTP2 begins an HTTP/2 connection with prior knowledge in a new tunnel.
+// StartHTTP2 starts an HTTP/2 connection with prior knowledge in t, which must
+// be a new tunnel.
 func (t *Tunnel) StartHTTP2() *HTTP2Conn {
 	return &HTTP2Conn{
 		Conn: h2lite.NewClient(t.stream), tunnel: t, nextStreamID: 1, openStreams: map[uint32]*streamState{},
 	}
 }
 
-// Close ends the tunnel after the last answer, and waits for the proxy to end it too, which may say goodbye before.
+// Close half-closes the tunnel after the last response and waits for the proxy
+// to close its side. It discards any final frames from the proxy.
 func (c *HTTP2Conn) Close() error {
 	if err := c.tunnel.stream.CloseWrite(nil); err != nil {
 		return err
@@ -95,7 +102,7 @@ func (c *HTTP2Conn) Close() error {
 	return ignoreBenignReset(err)
 }
 
-// Do sends a message and takes the whole answer.
+// Do sends m, reads the whole response and checks it against m's expectations.
 func (c *HTTP2Conn) Do(m *HTTP2Request) error {
 	c.setRequest(m, func(*streamState) {})
 	c.startStream(&streamState{})
@@ -111,7 +118,8 @@ func (c *HTTP2Conn) setRequest(m *HTTP2Request, done func(*streamState)) {
 	c.request, c.onDone = m, done
 }
 
-// start sends the message on a new stream; e is memory for it.
+// startStream sends the current request on a new stream. It resets e and uses
+// it to track the response.
 func (c *HTTP2Conn) startStream(e *streamState) {
 	*e = streamState{startTime: time.Now()}
 	c.openStreams[c.nextStreamID] = e
@@ -123,7 +131,7 @@ func (c *HTTP2Conn) startStream(e *streamState) {
 	c.nextStreamID += 2
 }
 
-// OnHead implements [h2lite.Handler].
+// OnHeaders implements [h2lite.Handler].
 func (c *HTTP2Conn) OnHeaders(stream uint32, fields []hpack.HeaderField, end bool) error {
 	e := c.openStreams[stream]
 	if e == nil {
@@ -169,7 +177,9 @@ func (c *HTTP2Conn) finishStream(stream uint32, e *streamState) error {
 	return nil
 }
 
-// Inners begins an HTTP/2 connection in each of so many tunnels on each connection, and sends m once on each, few at a time.
+// OpenHTTP2Conns opens tunnels on all of conns, starts an HTTP/2 connection in
+// every tunnel and sends m on it once, a few at a time. The parameter each is
+// the number of tunnels per connection.
 func OpenHTTP2Conns(ctx context.Context, conns []*Conn, each int, m *HTTP2Request) ([]*HTTP2Conn, error) {
 	return openClients(ctx, conns, each, func(t *Tunnel) (*HTTP2Conn, error) {
 		c := t.StartHTTP2()
@@ -177,7 +187,9 @@ func OpenHTTP2Conns(ctx context.Context, conns []*Conn, each int, m *HTTP2Reques
 	})
 }
 
-// Streams runs a closed loop on HTTP/2 connections: each has so many streams under way at any time.
+// RunStreamLoop runs a closed loop of m on the HTTP/2 connections inners. The
+// parameter each is the number of streams that every connection keeps in
+// flight.
 func RunStreamLoop(ctx context.Context, inners []*HTTP2Conn, each int, m *HTTP2Request, w Window) (*Result, error) {
 	run := newRun()
 	for _, c := range inners {

@@ -8,12 +8,14 @@ import (
 	"time"
 )
 
-// Link is a path of some length to a server: what goes in comes out after Delay, and no faster than Rate. It is a relay in this process, so TCP itself
-// has a short way on both sides of it and never has to find out what the path carries. What is measured over a link is what a proxy and HTTP/2's windows make
-// of the distance.
+// A Link simulates a long network path to a server. It delays data by Delay and
+// limits its throughput to Rate. It is a relay within this process, so the TCP
+// connections on both sides are short and never need to probe the path's
+// capacity. A measurement over a Link therefore shows only how the proxy and
+// HTTP/2 flow control cope with the latency.
 type Link struct {
-	Delay time.Duration // one way
-	Rate  float64       // bytes per second, each way
+	Delay time.Duration // one-way delay
+	Rate  float64       // bytes per second in each direction
 
 	serverAddr string
 	listener   net.Listener
@@ -23,7 +25,8 @@ type Link struct {
 	running    sync.WaitGroup
 }
 
-// NewLink listens at addr for connections to a server. Close ends them.
+// NewLink returns a Link that listens on addr and relays connections to the
+// server at the address to, until it is closed.
 func NewLink(addr, to string, delay time.Duration, rate float64) (*Link, error) {
 	listener, err := net.Listen("tcp", addr)
 	if err != nil {
@@ -34,12 +37,12 @@ func NewLink(addr, to string, delay time.Duration, rate float64) (*Link, error) 
 	return l, nil
 }
 
-// Addr is where it listens.
+// Addr returns the address that the link listens on.
 func (l *Link) Addr() string { return l.listener.Addr().String() }
 
-// Close ends the link and what is on it.
+// Close stops the link and closes its connections.
 func (l *Link) Close() {
-	_ = l.listener.Close() // nothing else can be done
+	_ = l.listener.Close() // best effort
 	l.mu.Lock()
 	l.closed = true
 	for _, c := range l.conns {
@@ -59,7 +62,7 @@ func (l *Link) serve() {
 		d := net.Dialer{LocalAddr: &net.TCPAddr{IP: local.IP}, Control: deferPortSelection}
 		far, err := d.Dial("tcp", l.serverAddr)
 		if err != nil {
-			_ = near.Close() // its client sees the end
+			_ = near.Close() // the client sees EOF
 			continue
 		}
 		l.mu.Lock()
@@ -73,7 +76,8 @@ func (l *Link) serve() {
 	}
 }
 
-// piece is what was read at once.
+// A delayedChunk is the data from one read, together with the time at which it
+// is due for delivery.
 type delayedChunk struct {
 	buf *[chunkSize]byte
 	n   int
@@ -82,7 +86,9 @@ type delayedChunk struct {
 
 const chunkSize = 64 << 10
 
-// carry takes one direction. It reads no faster than the rate, so that what is under way is what a link of that length holds.
+// relay copies one direction of a connection, with the link's delay. It reads
+// no faster than l.Rate, so that no more data is in flight than a real link of
+// that length would hold.
 func (l *Link) relay(to, from net.Conn) {
 	chunksInFlight := int(l.Rate*l.Delay.Seconds())/chunkSize*2 + 16
 	inFlight, free := make(chan delayedChunk, chunksInFlight*8),
@@ -90,7 +96,7 @@ func (l *Link) relay(to, from net.Conn) {
 	l.running.Go(func() {
 		for p := range inFlight {
 			time.Sleep(time.Until(p.due))
-			_, _ = to.Write(p.buf[:p.n]) // after an error the other direction ends, too
+			_, _ = to.Write(p.buf[:p.n]) // an error also ends the other direction
 			free.Put(p.buf)
 		}
 		if c, ok := to.(interface{ CloseWrite() error }); ok {
@@ -98,7 +104,7 @@ func (l *Link) relay(to, from net.Conn) {
 		}
 	})
 	defer close(inFlight)
-	sent := time.Now() // when what was read has left for the other end
+	sent := time.Now() // when all data read so far has been sent
 	for {
 		b := free.Get().(*[chunkSize]byte)
 		n, err := from.Read(b[:])
@@ -115,7 +121,8 @@ func (l *Link) relay(to, from net.Conn) {
 			}
 			return
 		}
-		if ahead := time.Until(sent); ahead > time.Millisecond { // sleeping takes a millisecond at least
+		// A sleep takes at least a millisecond.
+		if ahead := time.Until(sent); ahead > time.Millisecond {
 			time.Sleep(ahead)
 		}
 	}

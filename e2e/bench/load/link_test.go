@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// What goes over a link comes out as it was, after the delay both ways and no faster than the rate, and so does the end of each side.
+// TestLink verifies that a Link delivers data and EOF unchanged in both
+// directions, after the round-trip delay and no faster than its rate.
 func TestLink(t *testing.T) {
 	server, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -12,7 +12,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
-// The load can speak to the backend without a proxy between them; what comes out is what both cost by themselves.
+// startBackend starts a backend and returns it with a target that connects to
+// it directly, without a proxy.
 func startBackend(t *testing.T) (load.Target, *backend.Server) {
 	t.Helper()
 	ca, err := testmesh.NewCA()
@@ -63,7 +64,8 @@ func TestClosedLoopCountMatchesBackend(t *testing.T) {
 		t.Fatal(err)
 	}
 	served := uint64(b.Requests() - before)
-	if r.Requests == 0 || r.Requests > served || r.Requests < served/2 { // those before the window opens are not counted
+	// Requests before the window don't count.
+	if r.Requests == 0 || r.Requests > served || r.Requests < served/2 {
 		t.Errorf("%d requests counted, %d served", r.Requests, served)
 	}
 	if b.Tunnels() != 20 || b.Connections() != 2 || b.Err() != nil {
@@ -87,13 +89,16 @@ func TestOpenLoopKeepsItsRate(t *testing.T) {
 	}
 }
 
-// A backend that takes long for one answer: requests that became due meanwhile have waited, though they were sent late.
+// TestOpenLoopLatencyIncludesQueueing verifies that when responses are slow,
+// the latency of a request includes the time between becoming due and being
+// sent.
 func TestOpenLoopLatencyIncludesQueueing(t *testing.T) {
 	target, _ := startBackend(t)
 	_, tunnels := dialTunnels(t, target, 1, 1)
 	slow := target.Get("/bytes/20000", 20000)
-	slow.ReadRate = 100_000 // 200 ms for each answer, four times the distance of requests
-	// After the warm-up each answer is one that has waited, however few of them a busy machine gives.
+	slow.ReadRate = 100_000 // 200 ms, or four request intervals
+	// After the warm-up, every request has been queued, no matter how few
+	// complete on a busy machine.
 	r, err := load.RunOpenLoop(context.Background(), tunnels, slow, 20,
 		load.Window{Warmup: 1200 * time.Millisecond, Duration: 2 * time.Second})
 	if err != nil {
@@ -245,7 +250,8 @@ func TestStreamLoopCountMatchesBackend(t *testing.T) {
 				t.Fatal(err)
 			}
 			served := uint64(b.Requests() - before)
-			if r.Requests > served || r.Requests < served/2 { // those before the window opens and after it has closed are not counted
+			// Requests outside the window don't count.
+			if r.Requests > served || r.Requests < served/2 {
 				t.Errorf("%d requests counted, %d served", r.Requests, served)
 			}
 			if b.Err() != nil {

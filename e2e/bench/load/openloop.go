@@ -9,20 +9,23 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Open runs an open loop: rate requests per second are due at even distances, and go to the tunnels in turn. A tunnel that is
-// still busy sends its next request late; the latency counts from when it was due.
+// RunOpenLoop sends r at rate requests per second. The requests are due at even
+// intervals and are assigned to the tunnels round-robin. A tunnel that is still
+// busy sends its next request late, and the latency is measured from the time
+// the request was due.
 func RunOpenLoop(ctx context.Context, tunnels []*Tunnel, r *Request, rate int, w Window) (*Result, error) {
 	return openLoop(ctx, tunnels, rate, w, func(t *Tunnel) error { return t.Do(r) })
 }
 
-// OpenEchoes is Open with messages that are to come back.
+// RunOpenEchoLoop is like [RunOpenLoop], but sends message to the TCP echo
+// service.
 func RunOpenEchoLoop(ctx context.Context, tunnels []*Tunnel, message []byte, rate int, w Window) (*Result, error) {
 	return openLoop(ctx, tunnels, rate, w, func(t *Tunnel) error { return t.Echo(message) })
 }
 
 func openLoop(ctx context.Context, tunnels []*Tunnel, rate int, w Window, do func(*Tunnel) error) (*Result, error) {
 	run := newRun()
-	// A tunnel that is as far behind as its queue is long has lost; there is no figure for that.
+	// The run fails if a tunnel falls so far behind that its queue overflows.
 	const maxBacklog = 1024
 	queues := make([]chan time.Time, len(tunnels))
 	for i, t := range tunnels {
@@ -53,12 +56,15 @@ func openLoop(ctx context.Context, tunnels []*Tunnel, rate int, w Window, do fun
 	return run.runPhases(ctx, w)
 }
 
-// dispatch hands out the due times. It sleeps in the kernel on a thread of its own: the Go runtime's timers are as coarse as
-// epoll's milliseconds when nothing else happens.
+// scheduleRequests sends the due time of each request to the queues,
+// round-robin, at the given rate per second. It sleeps in the kernel on a
+// dedicated thread, because the Go runtime's timers have only epoll's
+// millisecond resolution when the process is otherwise idle.
 func scheduleRequests(run *runState, queues []chan time.Time, rate int) error {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
-	// By default the kernel may be 50 µs late; it is no error if it cannot do better.
+	// Reduce the kernel's timer slack from its default of 50 µs. A failure is
+	// harmless.
 	_ = unix.Prctl(unix.PR_SET_TIMERSLACK, 1, 0, 0, 0)
 	began := time.Now()
 	for i := 0; run.isRunning(); i++ {
@@ -70,7 +76,7 @@ func scheduleRequests(run *runState, queues []chan time.Time, rate int) error {
 				break
 			}
 			ts := unix.NsecToTimespec(int64(left))
-			_ = unix.Nanosleep(&ts, nil) // a signal only makes it shorter
+			_ = unix.Nanosleep(&ts, nil) // a signal only shortens the sleep
 		}
 		select {
 		case queues[i%len(queues)] <- due:

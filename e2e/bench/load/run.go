@@ -11,30 +11,33 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// Window is when a run measures.
+// A Window defines the warm-up period and the measurement period of a run.
 type Window struct {
-	Warmup   time.Duration // of load before
+	Warmup   time.Duration // load time before the measurement
 	Duration time.Duration
-	// Begin and End are called at the borders, while the load goes on; nil: not.
+	// OnStart and OnEnd, if non-nil, are called at the start and the end of the
+	// measurement period, while the load is still running.
 	OnStart, OnEnd func()
 }
 
-// Result is what was measured inside the window.
+// A Result holds the measurements taken during a [Window].
 type Result struct {
 	Requests uint64
 	Elapsed  time.Duration
 	Latency  Distribution
-	// Late (open loop only) is how long after it was due each request was handed to its tunnel: the part of Latency that is the
-	// generator's.
+	// ScheduleDelay records, for open loops only, how late each request was
+	// handed to its tunnel. This is the part of Latency that the load generator
+	// causes.
 	ScheduleDelay *Histogram
 }
 
-// Distribution of durations; see [Histogram.Quantile].
+// A Distribution reports the quantiles of a set of durations; see
+// [Histogram.Quantile].
 type Distribution interface {
 	Quantile(q float64) time.Duration
 }
 
-// Rate is the number of requests per second.
+// Rate returns the number of requests per second.
 func (r *Result) Rate() float64 { return float64(r.Requests) / r.Elapsed.Seconds() }
 
 const (
@@ -43,12 +46,12 @@ const (
 	phaseStopped
 )
 
-// run is what the goroutines of one run share.
+// runState is the state that the goroutines of one run share.
 type runState struct {
 	phase         atomic.Int32
 	latency       Histogram
 	scheduleDelay Histogram
-	firstErr      chan error // holds the first
+	firstErr      chan error // buffers only the first error
 	workers       sync.WaitGroup
 }
 
@@ -69,7 +72,8 @@ func (r *runState) record(h *Histogram, d time.Duration) {
 	}
 }
 
-// worker runs step until the run stops or step fails.
+// startWorker starts a goroutine that calls step repeatedly until the run stops
+// or step fails.
 func (r *runState) startWorker(step func() error) {
 	r.workers.Go(func() {
 		for r.isRunning() {
@@ -85,7 +89,8 @@ func (r *runState) startWorker(step func() error) {
 
 var errStopped = errors.New("the run has stopped")
 
-// drive takes a run through its phases, and waits for what is still under way.
+// runPhases takes the run through its warm-up and measurement periods, waits
+// for the requests still in flight, and returns the result.
 func (r *runState) runPhases(ctx context.Context, w Window) (*Result, error) {
 	err := r.wait(ctx, w.Warmup)
 	if w.OnStart != nil {
@@ -116,7 +121,8 @@ func (r *runState) wait(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// finish waits until the workers have ended, but not for ever.
+// waitForWorkers waits up to RequestTimeout for the workers to exit. It returns
+// an error if they do not or if a worker has failed.
 func (r *runState) waitForWorkers() error {
 	ended := make(chan struct{})
 	go func() {
@@ -136,17 +142,20 @@ func (r *runState) waitForWorkers() error {
 	}
 }
 
-// Closed runs a closed loop: every tunnel sends r again as soon as it has its answer.
+// RunClosedLoop runs a closed loop in which every tunnel sends r again as soon
+// as it has received the response.
 func RunClosedLoop(ctx context.Context, tunnels []*Tunnel, r *Request, w Window) (*Result, error) {
 	return closedLoop(ctx, tunnels, w, func(t *Tunnel) error { return t.Do(r) })
 }
 
-// Echoes runs a closed loop of messages that are to come back.
+// RunEchoLoop runs a closed loop in which every tunnel sends message again as
+// soon as it has been echoed.
 func RunEchoLoop(ctx context.Context, tunnels []*Tunnel, message []byte, w Window) (*Result, error) {
 	return closedLoop(ctx, tunnels, w, func(t *Tunnel) error { return t.Echo(message) })
 }
 
-// loop runs a closed loop with one goroutine for each of the clients.
+// closedLoop calls do repeatedly for each of clients, in one goroutine per
+// client, and records the latency of each call.
 func closedLoop[C any](ctx context.Context, clients []C, w Window, do func(C) error) (*Result, error) {
 	run := newRun()
 	for _, c := range clients {
@@ -162,8 +171,9 @@ func closedLoop[C any](ctx context.Context, clients []C, w Window, do func(C) er
 	return run.runPhases(ctx, w)
 }
 
-// Churn runs a closed loop in which every request has a tunnel of its own: CONNECT, one request, end of both sides. Each
-// connection has so many at a time.
+// RunTunnelChurn runs a closed loop in which every request uses a new tunnel:
+// it sends CONNECT, sends r, and closes both directions. The parameter each is
+// the number of concurrent tunnels per connection.
 func RunTunnelChurn(ctx context.Context, conns []*Conn, each int, r *Request, w Window) (*Result, error) {
 	run := newRun()
 	for _, c := range conns {
@@ -185,8 +195,9 @@ func RunTunnelChurn(ctx context.Context, conns []*Conn, each int, r *Request, w 
 	return run.runPhases(ctx, w)
 }
 
-// Fresh runs a closed loop in which every request has a TLS connection of its own, so many at a time: handshake, CONNECT, one
-// request, end of the tunnel and of the connection.
+// RunConnectionChurn runs a closed loop in which every request uses a new TLS
+// connection: it performs the handshake, sends CONNECT, sends r, and closes the
+// tunnel and the connection. It keeps concurrency requests in flight.
 func RunConnectionChurn(ctx context.Context, target Target, concurrency int, r *Request, w Window) (*Result, error) {
 	return closedLoop(ctx, make([]struct{}, concurrency), w, func(struct{}) error {
 		c, err := Dial(ctx, target)
@@ -202,8 +213,8 @@ func RunConnectionChurn(ctx context.Context, target Target, concurrency int, r *
 	})
 }
 
-// Once sends r once on every tunnel, all at the same time, and takes the answers. It has no warm-up; Window.Measure is how long
-// it may take.
+// RunOnce sends r once on every tunnel, concurrently, and reads the responses.
+// There is no warm-up, and w.Duration is used as a timeout.
 func RunOnce(ctx context.Context, tunnels []*Tunnel, r *Request, w Window) (*Result, error) {
 	run := newRun()
 	run.phase.Store(phaseMeasuring)
@@ -233,7 +244,7 @@ func RunOnce(ctx context.Context, tunnels []*Tunnel, r *Request, w Window) (*Res
 	return &Result{Requests: run.latency.Count(), Elapsed: elapsed, Latency: &run.latency}, run.waitForWorkers()
 }
 
-// DialAll opens n connections, one after the other.
+// DialAll opens n connections to t sequentially.
 func DialAll(ctx context.Context, t Target, n int) ([]*Conn, error) {
 	conns := make([]*Conn, 0, n)
 	for range n {
@@ -247,28 +258,34 @@ func DialAll(ctx context.Context, t Target, n int) ([]*Conn, error) {
 	return conns, nil
 }
 
-// CloseAll ends connections.
+// CloseAll closes all of conns.
 func CloseAll(conns []*Conn) {
 	for _, c := range conns {
 		c.Close()
 	}
 }
 
-// atATime is how many requests are under way while tunnels are opened, or asked one by one. Envoy opens an upstream connection
-// for each new tunnel of a burst as long as it has none with room, and never gives them back.
+// setupConcurrency is the number of requests in flight while tunnels are being
+// opened or checked. It is low because Envoy opens an upstream connection for
+// each new tunnel of a burst until it has one with capacity, and never closes
+// them.
 const setupConcurrency = 4
 
-// Tunnels opens so many tunnels on each connection and sends r once on each, few at a time.
+// OpenTunnels opens tunnels on all of conns and sends r once on every tunnel, a
+// few at a time. The parameter each is the number of tunnels per connection.
 func OpenTunnels(ctx context.Context, conns []*Conn, each int, r *Request) ([]*Tunnel, error) {
 	return openClients(ctx, conns, each, func(t *Tunnel) (*Tunnel, error) { return t, t.Do(r) })
 }
 
-// EchoTunnels opens so many tunnels on each connection and sends a message on each, few at a time.
+// OpenEchoTunnels is like [OpenTunnels], but sends message to the TCP echo
+// service.
 func OpenEchoTunnels(ctx context.Context, conns []*Conn, each int, message []byte) ([]*Tunnel, error) {
 	return openClients(ctx, conns, each, func(t *Tunnel) (*Tunnel, error) { return t, t.Echo(message) })
 }
 
-// perTunnel opens so many tunnels on each connection, few at a time, and makes a client of each.
+// openClients opens tunnels on all of conns, a few at a time, and returns the
+// result of calling client on every tunnel. The parameter each is the number of
+// tunnels per connection.
 func openClients[C any](ctx context.Context, conns []*Conn, each int, client func(*Tunnel) (C, error)) ([]C, error) {
 	var mu sync.Mutex
 	all := make([]C, 0, len(conns)*each)
@@ -294,12 +311,13 @@ func openClients[C any](ctx context.Context, conns []*Conn, each int, client fun
 	return all, err
 }
 
-// Each sends r once on every tunnel, few at a time.
+// SendOnEach sends r once on every tunnel, a few at a time.
 func SendOnEach(ctx context.Context, tunnels []*Tunnel, r *Request) error {
 	return forEachLimited(ctx, tunnels, func(_ context.Context, t *Tunnel) error { return t.Do(r) })
 }
 
-// fewAtATime calls f for all items, and stops at the first error.
+// forEachLimited calls f for each item, with at most setupConcurrency
+// concurrent calls. It stops at the first error.
 func forEachLimited[T any](ctx context.Context, items []T, f func(context.Context, T) error) error {
 	g, inner := errgroup.WithContext(ctx)
 	g.SetLimit(setupConcurrency)

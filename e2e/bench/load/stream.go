@@ -10,14 +10,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// stream is what a tunnel runs in.
+// A tunnelStream is the HTTP/2 stream that carries a tunnel.
 type tunnelStream interface {
 	io.ReadWriter
 	CloseWrite(trailer *header.Fields) error
 	Reset(code message.ResetCode)
 }
 
-// peerStream is a tunnel of a client that gives credit as ztunnel does (Target.CreditWhenRead).
+// peerStream is the tunnelStream of a client that grants flow-control credit as
+// ztunnel does; see [Target.CreditWhenRead].
 type peerStream struct{ *hbonepeer.Stream }
 
 func (s peerStream) CloseWrite(*header.Fields) error { return s.Stream.CloseWrite() }

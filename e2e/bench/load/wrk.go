@@ -23,18 +23,20 @@ func FindWrk() (string, error) {
 	return path, nil
 }
 
-// Wrk says how to run wrk.
+// Wrk holds the parameters for running the wrk load generator.
 type Wrk struct {
-	Path           string // of the program
+	Path           string // path of the wrk binary
 	Threads, Conns int
 	URL, Host      string
-	// Length is how long each answer's body has to be at least.
+	// MinBodyLength is the minimum length of each response body, in bytes.
 	MinBodyLength int64
-	// Inside calls f where wrk is to run, in another network namespace; nil: here.
+	// InNamespace, if non-nil, calls f in the network namespace where wrk
+	// should run.
 	InNamespace func(f func() error) error
 }
 
-// report makes wrk print its figures as numbers.
+// wrkReportScript is a Lua script that makes wrk print its results as plain
+// numbers.
 const wrkReportScript = `done = function(summary, latency, requests)
   local e = summary.errors
   io.write(string.format("figures %d %d %d %d %d %d %d %d\n", summary.requests, summary.duration, summary.bytes,
@@ -42,13 +44,14 @@ const wrkReportScript = `done = function(summary, latency, requests)
 end
 `
 
-// Run runs wrk for the window's warm-up, and then for what is measured: its figures have no part that is left out.
+// Run runs wrk once for the warm-up and again for the measurement, because wrk
+// cannot exclude a warm-up period from its results.
 func (k Wrk) Run(ctx context.Context, w Window) (*Result, error) {
 	dir, err := os.MkdirTemp("", "wrk-")
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = os.RemoveAll(dir) }() // the system cleans its temporary directory
+	defer func() { _ = os.RemoveAll(dir) }() // best-effort cleanup
 	script := filepath.Join(dir, "report.lua")
 	if err := os.WriteFile(script, []byte(wrkReportScript), 0o600); err != nil {
 		return nil, err
@@ -69,12 +72,14 @@ func (k Wrk) Run(ctx context.Context, w Window) (*Result, error) {
 }
 
 func (k Wrk) runFor(ctx context.Context, script string, length time.Duration) (*Result, error) {
-	seconds := max(int((length+time.Second-1)/time.Second), 1) // wrk knows whole seconds
+	seconds := max(int((length+time.Second-1)/time.Second), 1) // wrk accepts only whole seconds
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(seconds)*time.Second+RequestTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, k.Path, "-t"+strconv.Itoa(k.Threads), "-c"+strconv.Itoa(k.Conns),
-		"-d"+strconv.Itoa(seconds)+"s",                               //nolint:gosec // our own arguments
-		"--timeout", strconv.Itoa(int(RequestTimeout.Seconds()))+"s", // its own two seconds count what waits in a proxy that is saturated as failed
+		"-d"+strconv.Itoa(seconds)+"s", // trusted arguments
+		// With wrk's default timeout of two seconds, requests queued in a
+		// saturated proxy would count as failures.
+		"--timeout", strconv.Itoa(int(RequestTimeout.Seconds()))+"s",
 		"-s", script, "-H", "Host: "+k.Host, k.URL)
 	inside := k.InNamespace
 	if inside == nil {
@@ -91,7 +96,8 @@ func (k Wrk) runFor(ctx context.Context, script string, length time.Duration) (*
 	return k.parseOutput(string(out))
 }
 
-// parse reads what the script has printed.
+// parseOutput parses the line that wrkReportScript prints. It returns an error
+// if any request failed or the responses were too short.
 func (k Wrk) parseOutput(out string) (*Result, error) {
 	var requests, micros, bytes, lost, bad, p50, p99, p999 int64
 	at := 0
@@ -114,11 +120,13 @@ func (k Wrk) parseOutput(out string) (*Result, error) {
 	micro := func(n int64) time.Duration { return time.Duration(n) * time.Microsecond }
 	return &Result{
 		Requests: uint64(requests), Elapsed: micro(micros),
-		Latency: fixedQuantiles{0.5: micro(p50), 0.99: micro(p99), 0.999: micro(p999)}, //nolint:gosec // not negative
+		// Never negative.
+		Latency: fixedQuantiles{0.5: micro(p50), 0.99: micro(p99), 0.999: micro(p999)},
 	}, nil
 }
 
-// quantiles are those that somebody else has made.
+// fixedQuantiles is a [Distribution] whose quantiles were computed by an
+// external tool.
 type fixedQuantiles map[float64]time.Duration
 
 func (q fixedQuantiles) Quantile(of float64) time.Duration { return q[of] }

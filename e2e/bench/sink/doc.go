@@ -1,3 +1,4 @@
-// Package sink takes what a proxy says about its requests, counts it and throws it away: [Lines] of an access log, [Spans] of a
-// tracer. A proxy that drops what it should write would look cheap.
+// Package sink receives, counts and discards a proxy's telemetry: access log
+// [Lines] and tracing [Spans]. The counts reveal a proxy that appears cheap
+// only because it drops telemetry.
 package sink

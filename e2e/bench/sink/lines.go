@@ -7,7 +7,8 @@ import (
 	"sync/atomic"
 )
 
-// Lines reads a pipe, as a container's runtime reads the standard output of its process, and counts the lines.
+// Lines counts the lines written to a pipe. It reads the pipe as a container
+// runtime reads the standard output of a process.
 type Lines struct {
 	r, w     *os.File
 	count    atomic.Int64
@@ -17,10 +18,10 @@ type Lines struct {
 	prefix []byte
 }
 
-// kept is how much of the beginning is kept, for errors.
+// maxPrefixBytes is how much of the initial output is kept for error messages.
 const maxPrefixBytes = 8 << 10
 
-// NewLines makes a pipe.
+// NewLines creates a pipe and starts counting the lines written to it.
 func NewLines() (*Lines, error) {
 	r, w, err := os.Pipe()
 	if err != nil {
@@ -33,7 +34,7 @@ func NewLines() (*Lines, error) {
 
 func (l *Lines) readLoop() {
 	defer close(l.readDone)
-	buf := make([]byte, 64<<10) // a pipe holds no more
+	buf := make([]byte, 64<<10) // the capacity of a pipe
 	for {
 		n, err := l.r.Read(buf)
 		l.count.Add(int64(bytes.Count(buf[:n], []byte("\n"))))
@@ -48,21 +49,22 @@ func (l *Lines) readLoop() {
 	}
 }
 
-// File is the end that a process gets.
+// File returns the write end of the pipe, to be passed to a process.
 func (l *Lines) File() *os.File { return l.w }
 
-// Count is the number of lines so far.
+// Count returns the number of lines read so far.
 func (l *Lines) Count() int64 { return l.count.Load() }
 
-// Head is how it began.
+// Prefix returns the first 8 KiB of the output.
 func (l *Lines) Prefix() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return string(l.prefix)
 }
 
-// Close ends the reading. Who still has File gets SIGPIPE.
+// Close stops reading and closes the pipe. A process that still writes to the
+// pipe receives SIGPIPE.
 func (l *Lines) Close() {
-	_, _ = l.w.Close(), l.r.Close() // nothing is lost that counts
+	_, _ = l.w.Close(), l.r.Close() // unread data does not matter
 	<-l.readDone
 }

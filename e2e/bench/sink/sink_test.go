@@ -37,11 +37,11 @@ func TestSpansCountsPostedSpans(t *testing.T) {
 	defer s.Close()
 	post := func(path, body string) int {
 		resp, err := http.Post("http://"+s.Addr()+path, "application/json",
-			strings.NewReader(body)) //nolint:noctx // the server is in this process
+			strings.NewReader(body)) // in-process test server
 		if err != nil {
 			t.Fatal(err)
 		}
-		_ = resp.Body.Close() // it has none that counts
+		_ = resp.Body.Close() // the body is not needed
 		return resp.StatusCode
 	}
 	if got := post("/api/v2/spans",

@@ -11,7 +11,8 @@ import (
 	"time"
 )
 
-// Spans is a Zipkin collector: it takes POST /api/v2/spans with JSON.
+// Spans is a Zipkin collector that counts the JSON spans posted to
+// /api/v2/spans.
 type Spans struct {
 	server  *http.Server
 	addr    string
@@ -21,7 +22,7 @@ type Spans struct {
 
 var traceIDKey = []byte(`"traceId"`)
 
-// NewSpans listens on addr until Close.
+// NewSpans starts a collector that listens on addr until it is closed.
 func NewSpans(addr string) (*Spans, error) {
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
@@ -29,11 +30,11 @@ func NewSpans(addr string) (*Spans, error) {
 	}
 	s := &Spans{addr: l.Addr().String(), buffers: sync.Pool{New: func() any { return new(bytes.Buffer) }}}
 	s.server = &http.Server{Handler: s, ReadHeaderTimeout: 10 * time.Second}
-	go func() { _ = s.server.Serve(l) }() // ends with Close
+	go func() { _ = s.server.Serve(l) }() // stopped by Close
 	return s, nil
 }
 
-// ServeHTTP counts the spans of one request.
+// ServeHTTP counts the spans in the body of r.
 func (s *Spans) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodPost || r.URL.Path != "/api/v2/spans" {
 		http.NotFound(w, r)
@@ -50,11 +51,11 @@ func (s *Spans) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.WriteHeader(http.StatusAccepted)
 }
 
-// Addr is the address that it listens on.
+// Addr returns the address that the collector listens on.
 func (s *Spans) Addr() string { return s.addr }
 
-// Count is the number of spans so far.
+// Count returns the number of spans received so far.
 func (s *Spans) Count() int64 { return s.count.Load() }
 
-// Close ends it, and its connections.
-func (s *Spans) Close() { _ = s.server.Close() } // its listener is no one else's
+// Close stops the collector and closes its connections.
+func (s *Spans) Close() { _ = s.server.Close() } // only the server uses the listener

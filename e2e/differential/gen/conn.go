@@ -7,19 +7,20 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/pair"
 )
 
-// addresses that policies and connections have in common.
+// sampleAddrs lists the addresses that both policies and connections draw from.
 var sampleAddrs = mustParseAddrs(
 	"127.0.0.1", "127.0.0.2", "127.1.2.3", "127.1.2.4", "127.255.255.254", "::1",
 	"10.0.0.1", "10.0.0.2", "10.0.1.1", "10.1.0.1", "192.168.255.255", "0.0.0.0", "255.255.255.255",
 	"2001:db8::1", "2001:db8::2", "2001:db8:0:1::", "fe80::1", "::", "::ffff:10.0.0.1", "64:ff9b::a00:1",
 )
 
-// loopback are those that a socket of this machine can have.
+// loopbackAddrs is the subset of sampleAddrs that a local socket can use.
 var loopbackAddrs = sampleAddrs[:6]
 
 var samplePorts = []uint16{80, 8080, 443, 79, 81, 9000, 1, 65535, 0}
 
-// Subjects of client certificates, which the reference issues. The last has no name but its subject.
+// ClientPeers lists the identities of the client certificates that package
+// reference issues. The last ones have only a subject and no SANs.
 var ClientPeers = []authz.Peer{
 	{URISANs: []string{vocabulary[kindPrincipal][0]}},
 	{URISANs: []string{vocabulary[kindPrincipal][1], vocabulary[kindPrincipal][3]}},
@@ -39,7 +40,8 @@ func mustParseAddrs(list ...string) []netip.Addr {
 
 func (w Generator) randomPort() uint16 { return pick(w, samplePorts) }
 
-// proxied is an address and port as a PROXY header may have it: of one host.
+// randomProxyAddr returns an address and port that are valid in a PROXY header,
+// which means neither unspecified nor broadcast.
 func (w Generator) randomProxyAddr(v6 bool) netip.AddrPort {
 	broadcast := netip.AddrFrom4([4]byte{255, 255, 255, 255})
 	for {
@@ -49,7 +51,8 @@ func (w Generator) randomProxyAddr(v6 bool) netip.AddrPort {
 	}
 }
 
-// Conn makes a connection to a listener, or with nil to the TCP listener.
+// Conn returns a random connection to the listener l, or to the TCP listener if
+// l is nil.
 func (w Generator) Conn(l *pair.Listener) *pair.Conn {
 	c := &pair.Conn{Listener: l}
 	if l != nil && l.UnixSocket {
@@ -79,7 +82,7 @@ func (w Generator) Conn(l *pair.Listener) *pair.Conn {
 	return c
 }
 
-// serverName is a name that a TLS client can send.
+// randomServerName returns a name that a TLS client can send as SNI.
 func (w Generator) randomServerName() string {
 	return pick(w, append(vocabulary[kindServerName], "b.example.com", "shop.example.co",
 		"example.com.evil.example", "xample.com"))

@@ -13,15 +13,16 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/pair"
 )
 
-// constants are what the policies of a set ask for.
+// policyConstants holds the values that the policies of a set match against.
 type policyConstants struct {
 	headers    map[string][]string // by lower-case name
-	paths      []string            // of url_path and templates
+	paths      []string            // from url_path and templates
 	principals []string
-	claims     map[string][]string // by the last key of the path
+	claims     map[string][]string // by the last key of the metadata path
 }
 
-// constants walks a set. Of a regular expression it takes a string that matches.
+// extractConstants returns the constants in the policies of s. For a regular
+// expression, it uses a string that is likely to match.
 func (w Generator) extractConstants(s *pair.Set) *policyConstants {
 	c := &policyConstants{headers: map[string][]string{}, claims: map[string][]string{}}
 	for _, f := range s.Filters {
@@ -32,7 +33,8 @@ func (w Generator) extractConstants(s *pair.Set) *policyConstants {
 	return c
 }
 
-// collect takes the constants of the matchers that have a context, and reports whether to go deeper.
+// collectConstants adds the constants of m to c if m is a matcher for a known
+// attribute. It reports whether the walk should descend into m.
 func (w Generator) collectConstants(c *policyConstants, m proto.Message) bool {
 	switch m := m.(type) {
 	case *routev3.HeaderMatcher:
@@ -58,7 +60,8 @@ func (w Generator) collectConstants(c *policyConstants, m proto.Message) bool {
 	return true
 }
 
-// texts are the strings of a matcher, whatever field they are in.
+// matcherStrings returns the strings that the matcher m compares with, from all
+// of its fields.
 func (w Generator) matcherStrings(m proto.Message) []string {
 	all := []string{}
 	walkMessage(m.ProtoReflect(), func(m proto.Message) bool {
@@ -86,7 +89,7 @@ func (w Generator) matcherStrings(m proto.Message) []string {
 	return all
 }
 
-// path makes a path that a template likely matches.
+// pathForTemplate returns a path that is likely to match template.
 func (w Generator) pathForTemplate(template string) string {
 	var b strings.Builder
 	for i := 0; i < len(template); i++ {
@@ -111,7 +114,8 @@ func (w Generator) pathForTemplate(template string) string {
 	return b.String()
 }
 
-// walk visits a message and those in it, until visit says not to go deeper. It looks into Any.
+// walkMessage calls visit for m and, unless visit returns false, for the
+// messages nested in m. It unpacks Any messages.
 func walkMessage(m protoreflect.Message, visit func(proto.Message) bool) {
 	if !m.IsValid() || !visit(m.Interface()) {
 		return
@@ -125,7 +129,7 @@ func walkMessage(m protoreflect.Message, visit func(proto.Message) bool) {
 		return
 	}
 	fields := m.Descriptor().Fields()
-	for i := range fields.Len() { // in the order of the fields, so that a seed gives one result
+	for i := range fields.Len() { // fixed order keeps seeds reproducible
 		field := fields.Get(i)
 		if !m.Has(field) || field.Message() == nil {
 			continue

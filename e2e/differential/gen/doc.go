@@ -1,6 +1,9 @@
-// Package gen makes the pairs of the differential test from a seed: sets of policies by [Raw] (RBAC protobufs, every matcher)
-// and by [Istio] (AuthorizationPolicy objects, as istiod would translate them), connections by [Conns], and by [Requests] the
-// requests that are aimed at a set: the constants of its policies, and what is one step beside them.
+// Package gen generates the pairs of the differential test from a seed.
+// [Generator.RawSet] generates policy sets as RBAC protobufs with every kind of
+// matcher. [Generator.IstioSet] generates them from AuthorizationPolicy
+// objects, translated as istiod would. [Generator.Conn] generates connections.
+// [Generator.Requests] generates requests aimed at a set, using the constants
+// in its policies and small mutations of them.
 //
-// The same seed makes the same pairs.
+// The same seed always produces the same pairs.
 package gen

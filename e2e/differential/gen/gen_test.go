@@ -11,7 +11,8 @@ import (
 
 const rounds = 400
 
-// Everything that is made compiles, and of each kind of set a good part is about something.
+// TestSetsCompile verifies that every generated set compiles, and that the sets
+// have at least one filter on average.
 func TestSetsCompile(t *testing.T) {
 	filters := 0
 	for i := range uint64(rounds) {
@@ -37,7 +38,8 @@ func TestSetsCompile(t *testing.T) {
 	}
 }
 
-// A pair that failed can be made again from its seed.
+// TestSameSeedSamePairs verifies that a failing pair can be reproduced from its
+// seed.
 func TestSameSeedSamePairs(t *testing.T) {
 	for i := range uint64(50) {
 		wire := func() []byte {
@@ -55,7 +57,8 @@ func TestSameSeedSamePairs(t *testing.T) {
 	}
 }
 
-// What is on the wire is framed as it should be, whatever the generators made.
+// TestRequestsAreWellFormed verifies that every generated request has valid
+// HTTP/1.1 framing on the wire.
 func TestRequestsAreWellFormed(t *testing.T) {
 	head := regexp.MustCompile(`\A[^ \r\n]+ [^ \r\n]+ HTTP/1\.1\r\n(?:[a-zA-Z_-]+: [^\r\n]*\r\n)+\r\n\z`)
 	repeated, odd := 0, 0
@@ -84,7 +87,8 @@ func TestRequestsAreWellFormed(t *testing.T) {
 	}
 }
 
-// The constants of a set come back in its requests.
+// TestRequestsOftenMatchPolicies verifies that requests reuse the constants of
+// their set, so that policies match neither too rarely nor too often.
 func TestRequestsOftenMatchPolicies(t *testing.T) {
 	matched, total := 0, 0
 	for i := range uint64(rounds) {

@@ -4,18 +4,21 @@ import (
 	"math/rand/v2"
 )
 
-// World makes random things over a small vocabulary, so that policies and requests meet.
+// A Generator produces random policies, connections and requests. It draws on a
+// small vocabulary, so that requests often match policies.
 type Generator struct{ *rand.Rand }
 
-// New returns the world of a seed. Streams of one seed are independent of each other.
+// New returns a Generator for the given seed and stream. Different streams of
+// one seed are independent of each other.
 func New(seed, stream uint64) Generator { return Generator{rand.New(rand.NewPCG(seed, stream))} }
 
-// oneIn is true once in n times.
+// oneIn returns true with probability 1/n.
 func (w Generator) oneIn(n int) bool { return w.IntN(n) == 0 }
 
 func pick[T any](w Generator, from []T) T { return from[w.IntN(len(from))] }
 
-// some calls make between lo and hi times.
+// randomSlice returns the results of between lo and hi calls to element,
+// inclusive.
 func randomSlice[T any](w Generator, lo, hi int, element func() T) []T {
 	all := make([]T, 0, hi)
 	for range lo + w.IntN(hi-lo+1) {
@@ -24,7 +27,7 @@ func randomSlice[T any](w Generator, lo, hi int, element func() T) []T {
 	return all
 }
 
-// kind is the kind of a text: what it stands for in a request.
+// A valueKind identifies the request attribute that a string represents.
 type valueKind uint8
 
 const (
@@ -39,7 +42,8 @@ const (
 	numKinds
 )
 
-// words are what the policies of the world talk about.
+// vocabulary holds, for each kind, the values that generated policies and
+// requests are built from.
 var vocabulary = [numKinds][]string{
 	kindHeaderValue: {
 		"a", "b", "ab", "admin", "Admin", "guest", "guest,admin", "a,b", "", "1", "2", "10", "-1", "+3", "a b", "é",
@@ -67,13 +71,15 @@ var vocabulary = [numKinds][]string{
 	kindSubject: {"CN=web,O=shop", "CN=api", "web.example.com", "spiffe://cluster.local/ns/shop/sa/web", "O=shop"},
 }
 
-// HeaderNames that policies ask for. Of the latter half, Envoy joins repeated lines into one, or answers with a pseudo-header.
+// headerNames lists the headers that policies match on. For those in the second
+// half, Envoy joins repeated lines into one or uses a pseudo-header.
 var headerNames = []string{
 	"x-a", "x-b", "X-Role", "x-a", "x-b", "x_role", "cookie", "x-envoy-like",
 	"user-agent", "accept", "Authorization", "origin", ":authority", ":path", ":method", ":scheme", "host",
 }
 
-// word is a constant for a policy: a word, or a piece of one.
+// randomWord returns a constant for a policy: a vocabulary word of kind k, or a
+// substring of one.
 func (w Generator) randomWord(k valueKind) string {
 	s := pick(w, vocabulary[k])
 	if w.oneIn(4) && len(s) > 1 {
@@ -83,7 +89,8 @@ func (w Generator) randomWord(k valueKind) string {
 	return s
 }
 
-// nonEmpty is a word that is not empty: some fields of the API must not be.
+// nonEmptyWord is like randomWord but never returns "", which some API fields
+// do not allow.
 func (w Generator) nonEmptyWord(k valueKind) string {
 	for {
 		if s := w.randomWord(k); s != "" {

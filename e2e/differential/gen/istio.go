@@ -15,8 +15,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/pair"
 )
 
-// Istio makes a set by way of AuthorizationPolicy objects: filters as istiod would lay them out for a waypoint. Objects that
-// istiod does not translate, as some releases do not some names, are made again.
+// IstioSet generates AuthorizationPolicy objects and returns the RBAC filters
+// that istiod would build from them for a waypoint. If network is true, they
+// are network filters. It retries with new objects if the translation fails,
+// because some Istio releases reject some names.
 func (w Generator) IstioSet(network bool) (*pair.Set, error) {
 	var err error
 	for range 50 {
@@ -49,7 +51,8 @@ func (w Generator) IstioSet(network bool) (*pair.Set, error) {
 	return nil, err
 }
 
-// setOf takes the RBAC filters of a chain.
+// setFromRules returns the RBAC filters of the HTTP chain of rules, or of the
+// network chain if network is true.
 func setFromRules(rules *istio.Rules, network bool) (*pair.Set, error) {
 	s := &pair.Set{Network: network}
 	add := func(config *anypb.Any) error {
@@ -93,7 +96,7 @@ func (w Generator) randomPolicy(name string) istio.Policy {
 		}),
 		Rules: randomSlice(w, 0, 3, w.randomRule),
 	}}
-	if w.oneIn(12) { // rule[10] and its like sort before rule[2]
+	if w.oneIn(12) { // rule[10] sorts before rule[2]
 		p.Spec.Rules = randomSlice(w, 11, 12, w.randomRule)
 	}
 	if w.oneIn(8) {
@@ -126,7 +129,9 @@ func (w Generator) randomRule() *securityv1beta1.Rule {
 	return r
 }
 
-// few values, most often none: each field that is there makes a rule match less.
+// optionalValues usually returns nil, and otherwise up to three results of
+// value. It favors nil because every field that is set makes a rule match fewer
+// requests.
 func (w Generator) optionalValues(value func() string) []string {
 	if !w.oneIn(5) {
 		return nil
@@ -144,7 +149,7 @@ func (w Generator) randomSource() *securityv1beta1.Source {
 		RemoteIpBlocks: w.optionalValues(w.randomIPBlock), NotRemoteIpBlocks: w.optionalValues(w.randomIPBlock),
 		TrustDomains: w.optionalValues(w.trustDomainPattern), NotTrustDomains: w.optionalValues(w.trustDomainPattern),
 	}
-	if w.oneIn(4) { // not together with principals or namespaces
+	if w.oneIn(4) { // excludes principals and namespaces
 		return &securityv1beta1.Source{
 			ServiceAccounts:    randomSlice(w, 1, 2, w.randomServiceAccount),
 			NotServiceAccounts: w.optionalValues(w.randomServiceAccount),
@@ -193,7 +198,8 @@ func (w Generator) randomCondition() *securityv1beta1.Condition {
 	return c
 }
 
-// form writes a word in the ways of Istio's API: as it is, x*, *x, or * alone.
+// patternFunc returns a function that generates values of kind k in the forms
+// that Istio's API allows: x, x*, *x or *.
 func (w Generator) patternFunc(k valueKind) func() string {
 	return func() string {
 		s := strings.Trim(w.nonEmptyWord(k), "*")

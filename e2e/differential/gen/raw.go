@@ -13,8 +13,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/pair"
 )
 
-// Raw makes a set of RBAC protobufs that no front end would write: any matcher anywhere, nested. For a network set the
-// matchers of HTTP are left out, which Envoy's network filter refuses.
+// RawSet returns a set of RBAC protobufs that no control plane would generate,
+// with any matcher in any position and with nesting. If network is true, it
+// omits HTTP matchers, which Envoy's network filter rejects.
 func (w Generator) RawSet(network bool) *pair.Set {
 	s := &pair.Set{Network: network}
 	r := rawGenerator{w, network}
@@ -36,8 +37,9 @@ type rawGenerator struct {
 	network bool
 }
 
-// policyNames sort otherwise than they read, and have what response code details replace. With the empty name Envoy reports
-// like a match of none.
+// policyNames lists names that sort in an unexpected order or contain
+// characters that are replaced in response code details. The empty name is
+// excluded, because Envoy reports it like no match.
 var policyNames = []string{
 	"ns[shop]-policy[p]-rule[0]", "ns[shop]-policy[p]-rule[2]", "ns[shop]-policy[p]-rule[10]", "a", "B", "b", "a b",
 	"a\tb", "é", "ø",
@@ -176,7 +178,7 @@ var pathTemplates = []string{
 func (w rawGenerator) templateMatcher() *corev3.TypedExtensionConfig {
 	a, err := anypb.New(&uritemplatev3.UriTemplateMatchConfig{PathTemplate: pick(w.Generator, pathTemplates)})
 	if err != nil {
-		panic(fmt.Sprint("marshalling a template: ", err)) // cannot be
+		panic(fmt.Sprint("marshalling a template: ", err)) // cannot happen
 	}
 	return &corev3.TypedExtensionConfig{Name: "envoy.path.match.uri_template.uri_template_matcher", TypedConfig: a}
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/pair"
 )
 
-// kindOf says what the values of a header stand for.
+// headerValueKind returns the kind of value that the named header carries.
 func headerValueKind(header string) valueKind {
 	switch header {
 	case ":method":
@@ -26,7 +26,8 @@ func headerValueKind(header string) valueKind {
 	return kindHeaderValue
 }
 
-// header makes a matcher with the fields of today or the deprecated ones.
+// headerMatcher returns a random header matcher, which may use current or
+// deprecated fields.
 func (w rawGenerator) headerMatcher() *routev3.HeaderMatcher {
 	name := pick(w.Generator, headerNames)
 	k := headerValueKind(name)
@@ -151,11 +152,11 @@ func (w rawGenerator) valueMatcher(depth int) *matcherv3.ValueMatcher {
 
 var sampleNumbers = []float64{0, 1, 1.5, 2, 3, -1, 1e300, 9007199254740993}
 
-// cidr makes a range around one of the world's addresses.
+// randomCIDR returns a range around one of sampleAddrs.
 func (w Generator) randomCIDR() *corev3.CidrRange {
 	addr := pick(w, sampleAddrs)
 	m := &corev3.CidrRange{AddressPrefix: addr.String()}
-	if !w.oneIn(10) { // absent is 0
+	if !w.oneIn(10) { // an absent length means 0
 		m.PrefixLen = wrapperspb.UInt32(uint32(pick(w,
 			[]int{0, 1, 7, 8, 9, 15, 16, 24, 31, 32, 33, 48, 64, 96, 104, 112, 127, 128})))
 	}

@@ -20,7 +20,8 @@ func sortedKeys(m protoreflect.Map) []protoreflect.MapKey {
 	return all
 }
 
-// Requests makes n requests aimed at the edges of a set's policies.
+// Requests returns n requests that are aimed at the boundaries of the policies
+// in s.
 func (w Generator) Requests(s *pair.Set, n int) []*pair.Request {
 	c := w.extractConstants(s)
 	all := make([]*pair.Request, 0, n)
@@ -29,7 +30,7 @@ func (w Generator) Requests(s *pair.Set, n int) []*pair.Request {
 		if r.HTTP {
 			w.fillHTTPRequest(c, r)
 		} else {
-			r.Principal = validUTF8(r.Principal) // it travels as metadata, which is UTF-8
+			r.Principal = validUTF8(r.Principal) // sent as metadata, which must be UTF-8
 		}
 		all = append(all, r)
 	}
@@ -74,7 +75,8 @@ func (w Generator) fillHTTPRequest(c *policyConstants, r *pair.Request) {
 	})
 }
 
-// lines adds a header if the set asks for it, and sometimes if not: on one line, seldom on several.
+// addHeaderLines adds the named header to r if the policy set refers to it, and
+// occasionally otherwise. The header usually has one line, and rarely several.
 func (w Generator) addHeaderLines(c *policyConstants, r *pair.Request, name string) {
 	values, referenced := c.headers[strings.ToLower(name)]
 	if !referenced && !w.oneIn(10) ||
@@ -96,7 +98,8 @@ func (w Generator) addHeaderLines(c *policyConstants, r *pair.Request, name stri
 	}
 }
 
-// aimed is one of the set's constants, one of the world's, or what is beside one.
+// nearConstant returns one of constants or a vocabulary word of kind k,
+// possibly with small mutations.
 func (w Generator) nearConstant(constants []string, k valueKind) string {
 	if len(constants) == 0 || w.oneIn(5) {
 		constants = vocabulary[k]
@@ -111,7 +114,8 @@ func (w Generator) principalValue(c *policyConstants) string {
 	return sanitizeHeaderValue(w.nearConstant(c.principals, kindPrincipal))
 }
 
-// methodValue is a token (RFC 9110, 5.6.2) as far as the words are.
+// methodValue returns a request method that contains only token characters (RFC
+// 9110, Section 5.6.2).
 func (w Generator) methodValue(c *policyConstants) string {
 	m := pick(w, vocabulary[kindMethod])
 	if from := c.headers[":method"]; len(from) > 0 && !w.oneIn(4) {
@@ -129,7 +133,8 @@ func (w Generator) methodValue(c *policyConstants) string {
 	return m
 }
 
-// legalHost leaves out what makes a host one that no filter ever sees.
+// sanitizeHost removes the characters from s that would make Envoy reject the
+// host before any filter sees it.
 func sanitizeHost(s string) string {
 	return strings.Map(func(c rune) rune {
 		if 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' ||
@@ -140,7 +145,8 @@ func sanitizeHost(s string) string {
 	}, s)
 }
 
-// hostForm writes a host in another form, which means the same to some and not to others.
+// hostVariant returns another spelling of the host s, which some
+// implementations treat as equivalent and others do not.
 func (w Generator) hostVariant(s string) string {
 	return pick(w, []string{
 		s + ":80", s + ":8080", s + ".", strings.ToUpper(s), s + ":", "[" + s + "]", strings.TrimSuffix(s, ":8080"),
@@ -148,7 +154,7 @@ func (w Generator) hostVariant(s string) string {
 	})
 }
 
-// target makes a path and query.
+// requestTarget returns a random path with an optional query.
 func (w Generator) requestTarget(c *policyConstants) string {
 	s := pick(w, vocabulary[kindPath])
 	if from := slices.Concat(c.paths, c.paths, c.headers[":path"]); len(from) > 0 && !w.oneIn(5) {
@@ -160,7 +166,8 @@ func (w Generator) requestTarget(c *policyConstants) string {
 	if w.oneIn(6) {
 		s += "?" + pick(w, []string{"", "q=1", "a=/../b", "x?y", "p=//", "q=%2f", "#", "q#f"})
 	}
-	// A request line has no spaces and no control characters, and of other bytes Envoy's parser takes none as they are.
+	// A request line cannot contain spaces or control characters, and Envoy's
+	// parser rejects unescaped non-ASCII bytes.
 	asIs := w.oneIn(40)
 	b := make([]byte, 0, len(s))
 	for i := range len(s) {
@@ -210,7 +217,7 @@ func (w Generator) mutatePath(s string) string {
 	return w.mutateOnce(s)
 }
 
-// claims makes a JWT payload.
+// randomClaims returns a random JWT payload.
 func (w Generator) randomClaims(c *policyConstants) *structpb.Value {
 	fields := map[string]*structpb.Value{}
 	for _, name := range claimNames {
@@ -224,7 +231,8 @@ func (w Generator) randomClaims(c *policyConstants) *structpb.Value {
 	return structpb.NewStructValue(&structpb.Struct{Fields: fields})
 }
 
-// carried is a value that the header to the reference can carry: its filter takes no more than 8 KiB of base64.
+// dropIfTooLarge returns v, or nil if v is too large to send to Envoy in a
+// header. The header_to_metadata filter accepts at most 8 KiB of base64.
 func dropIfTooLarge(v *structpb.Value) *structpb.Value {
 	if proto.Size(v) > 6000 {
 		return nil

@@ -8,10 +8,11 @@ import (
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 )
 
-// valid leaves out what is not UTF-8, which a protobuf string cannot hold.
+// validUTF8 removes invalid UTF-8 from s, because a protobuf string cannot hold
+// it.
 func validUTF8(s string) string { return strings.ToValidUTF8(s, "") }
 
-// text makes a string matcher.
+// stringMatcher returns a random string matcher for values of kind k.
 func (w Generator) stringMatcher(k valueKind) *matcherv3.StringMatcher {
 	m := &matcherv3.StringMatcher{IgnoreCase: w.oneIn(4)}
 	switch w.IntN(6) {
@@ -24,13 +25,14 @@ func (w Generator) stringMatcher(k valueKind) *matcherv3.StringMatcher {
 	case 4:
 		m.MatchPattern = &matcherv3.StringMatcher_Contains{Contains: w.nonEmptyWord(k)}
 	default:
-		m.IgnoreCase = false // Envoy refuses it with an expression
+		m.IgnoreCase = false // Envoy rejects ignore_case with a regex
 		m.MatchPattern = &matcherv3.StringMatcher_SafeRegex{SafeRegex: w.regexMatcher(k)}
 	}
 	return m
 }
 
-// regex makes an expression of a grammar on which RE2 and Go's regexp, its descendant, agree.
+// regexMatcher returns a random regular expression matcher. It uses only syntax
+// on which RE2 and its descendant, Go's regexp, agree.
 func (w Generator) regexMatcher(k valueKind) *matcherv3.RegexMatcher {
 	m := &matcherv3.RegexMatcher{Regex: w.randomRegex(k, 2)}
 	if w.oneIn(8) {
@@ -68,7 +70,8 @@ func (w Generator) randomRegex(k valueKind, depth int) string {
 	return b.String()
 }
 
-// sample is a string that the expression likely matches.
+// sampleMatch returns a string that is likely to match the regular expression
+// expr.
 func (w Generator) sampleMatch(expr string) string {
 	re, err := syntax.Parse(expr, syntax.Perl)
 	if err != nil {
@@ -114,7 +117,7 @@ func (w Generator) writeSampleMatch(b *strings.Builder, re *syntax.Regexp) {
 	}
 }
 
-// beside is a string at most a few steps from s, or s.
+// mutate returns s after zero or more small random edits.
 func (w Generator) mutate(s string) string {
 	for !w.oneIn(2) {
 		s = w.mutateOnce(s)
@@ -170,8 +173,9 @@ func (w Generator) mutateOnce(s string) string {
 	return s
 }
 
-// onTheWire makes a header value of any text: without control characters, and without spaces at its ends, which
-// is not part of a value.
+// sanitizeHeaderValue makes s a valid header value. It removes control
+// characters, as well as leading and trailing spaces, which are not part of a
+// value.
 func sanitizeHeaderValue(s string) string {
 	b := make([]byte, 0, len(s))
 	for i := range len(s) {

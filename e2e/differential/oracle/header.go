@@ -10,8 +10,10 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// OneLine are the headers that Envoy 1.40 keeps on one line: further lines are appended to the first, after a comma. Of all
-// others the lines stay apart. (What its connection manager removes from a request is not here.)
+// InlineHeaders lists the headers that Envoy 1.40 keeps on one line, appending
+// each repeated line to the first after a comma. The lines of all other headers
+// stay separate. Headers that Envoy's connection manager removes from a request
+// are not listed.
 var InlineHeaders = []string{
 	"accept", "accept-encoding", "access-control-request-headers", "access-control-request-method",
 	"access-control-request-private-network", "authentication", "authorization", "cache-control", "content-encoding",
@@ -23,7 +25,8 @@ var InlineHeaders = []string{
 	"x-forwarded-proto", "x-request-id",
 }
 
-// lines are the values of a header or pseudo-header as they came.
+// headerValues returns the values of the named header or pseudo-header, one for
+// each line received.
 func (w *evaluator) headerValues(name string) []string {
 	if !w.HTTP {
 		return nil
@@ -42,7 +45,7 @@ func (w *evaluator) headerValues(name string) []string {
 	case ":path":
 		return one(w.Path)
 	case ":authority", "host":
-		return []string{w.Authority} // HTTP/1.1 requires a Host, and an empty one is there
+		return []string{w.Authority} // Host is required, and may be empty
 	}
 	var all []string
 	for i := 0; ; i++ {
@@ -70,7 +73,8 @@ func (w *evaluator) matchHeader(m *routev3.HeaderMatcher, certain bool) bool {
 		return false
 	}
 	invert := m.GetInvertMatch()
-	if certain == invert && w.exceptions&HostCase != 0 && (name == ":authority" || name == "host") { // the test itself is read as possibly
+	// The matcher only has to possibly match.
+	if certain == invert && w.exceptions&HostCase != 0 && (name == ":authority" || name == "host") {
 		m = caseInsensitive(m)
 	}
 	test := func(v string) bool { return matchHeaderValue(m, v) != invert }
@@ -78,7 +82,7 @@ func (w *evaluator) matchHeader(m *routev3.HeaderMatcher, certain bool) bool {
 		if slices.Contains(InlineHeaders, name) {
 			values = []string{joinHeaderValues(name, values)}
 		}
-		// The inversion is of the result for all the lines together.
+		// Inversion applies to the combined result of all lines.
 		return slices.ContainsFunc(values, func(v string) bool { return matchHeaderValue(m, v) }) != invert
 	}
 	joined := test(joinHeaderValues(name, values))
@@ -89,7 +93,8 @@ func (w *evaluator) matchHeader(m *routev3.HeaderMatcher, certain bool) bool {
 	return slices.ContainsFunc(values, test) || joined
 }
 
-// join makes one line. On that of a header that Envoy keeps on one, empty values leave nothing.
+// joinHeaderValues joins values with commas. For one of InlineHeaders, it drops
+// empty values, as Envoy does.
 func joinHeaderValues(name string, values []string) string {
 	if slices.Contains(InlineHeaders, name) {
 		values = slices.DeleteFunc(slices.Clone(values), func(v string) bool { return v == "" })
@@ -118,14 +123,14 @@ func matchHeaderValue(m *routev3.HeaderMatcher, v string) bool {
 	panic("the oracle does not know this header matcher")
 }
 
-// anyCase is the matcher of a host without regard to case.
+// caseInsensitive returns a copy of the host matcher m that ignores case.
 func caseInsensitive(m *routev3.HeaderMatcher) *routev3.HeaderMatcher {
 	m = proto.Clone(m).(*routev3.HeaderMatcher)
 	matcher := &matcherv3.StringMatcher{IgnoreCase: true}
 	switch match := m.GetHeaderMatchSpecifier().(type) {
 	case *routev3.HeaderMatcher_ExactMatch:
 		if match.ExactMatch == "" {
-			return m // any value
+			return m // matches any value
 		}
 		matcher.MatchPattern = &matcherv3.StringMatcher_Exact{Exact: match.ExactMatch}
 	case *routev3.HeaderMatcher_PrefixMatch:

@@ -50,10 +50,12 @@ func asciiLower(s string) string {
 	return string(b)
 }
 
-var regexCache sync.Map // of string to *regexp.Regexp
+var regexCache sync.Map // maps string to *regexp.Regexp
 
-// regex matches from end to end. Envoy's RE2 reads Latin-1: each byte is a character. In Go that is written as characters up to
-// U+00FF; or, since RE2 folds only ASCII there, under (?i) with the bytes above it as characters of private use, which have no case.
+// matchRegex reports whether m matches all of v. Envoy's RE2 uses Latin-1, in
+// which each byte is one character, so the bytes are mapped to the runes up to
+// U+00FF. RE2 folds only ASCII in that mode, so under (?i) non-ASCII bytes are
+// mapped to private-use runes, which have no case.
 func matchRegex(m *matcherv3.RegexMatcher, v string) bool {
 	high := rune(0)
 	expr, fold := strings.CutPrefix(m.GetRegex(), "(?i)")
@@ -70,11 +72,13 @@ func matchRegex(m *matcherv3.RegexMatcher, v string) bool {
 
 const privateUseBase = 0xe000
 
-// privateEscapes moves what package gen writes of characters above ASCII in another way than literally.
+// privateEscapes rewrites the escapes that package gen uses for non-ASCII
+// characters to the private-use range.
 var privateEscapes = strings.NewReplacer(`\x{e9}`, `\x{e0e9}`, `\pL`,
 	`[a-zA-Z\x{e0aa}\x{e0b5}\x{e0ba}\x{e0c0}-\x{e0d6}\x{e0d8}-\x{e0f6}\x{e0f8}-\x{e0ff}]`)
 
-// latin1 makes a character of each byte, those above ASCII moved up by high.
+// decodeLatin1 converts each byte of s to a rune, and adds high to the runes
+// above ASCII.
 func decodeLatin1(s string, high rune) string {
 	all := make([]rune, len(s))
 	for i := range len(s) {
@@ -85,7 +89,8 @@ func decodeLatin1(s string, high rune) string {
 	return string(all)
 }
 
-// cidr is a range in either of the two packages that have one.
+// cidrRange abstracts over the CidrRange messages of the Envoy and xDS protobuf
+// packages.
 type cidrRange interface {
 	GetAddressPrefix() string
 	GetPrefixLen() *wrapperspb.UInt32Value
@@ -101,7 +106,7 @@ func (w *evaluator) matchCIDR(addr netip.Addr, m cidrRange, certain bool) bool {
 	return rng.Contains(addr) || w.exceptions&MappedAddress != 0 && !certain && rng.Contains(addr.Unmap())
 }
 
-// unknown is the result of a test of an address that is not known.
+// matchUnknownAddr returns the result of matching an unknown address or port.
 func (w *evaluator) matchUnknownAddr(certain bool) bool {
 	return w.exceptions&UnknownAddress != 0 && !certain
 }
@@ -116,7 +121,8 @@ func (w *evaluator) matchPortRange(from, to int32, certain bool) bool {
 
 func (w *evaluator) matchAuthenticated(m *rbacv3.Principal_Authenticated) bool {
 	if w.Peer == nil {
-		// No TLS, or TLS without a certificate: then Envoy sees a peer that has no names.
+		// The connection has no TLS, or TLS without a client certificate. In
+		// the second case, Envoy sees a peer without names.
 		return w.Scheme == "https" && w.exceptions&NoCertificate == 0 &&
 			(m.GetPrincipalName() == nil || matchString(m.GetPrincipalName(), ""))
 	}
@@ -139,7 +145,7 @@ func (w *evaluator) matchFilterState(m *matcherv3.FilterStateMatcher, certain bo
 		return matchString(m.GetStringMatch(), v)
 	}
 	addr, err := netip.ParseAddr(v)
-	if err != nil { // an object, but not an address
+	if err != nil { // the value is not an address
 		return w.matchUnknownAddr(certain)
 	}
 	invert := m.GetAddressMatch().GetInvertMatch()
@@ -151,7 +157,7 @@ func (w *evaluator) matchFilterState(m *matcherv3.FilterStateMatcher, certain bo
 
 func (w *evaluator) matchMetadata(m *matcherv3.MetadataMatcher, from authz.MetadataSource) bool {
 	if from == authz.RouteMetadata && !w.HTTP {
-		return false // no route: not even inverted
+		return false // no route, so false even if inverted
 	}
 	var v *structpb.Value
 	if w.Metadata != nil {
@@ -198,7 +204,9 @@ func matchValue(m *matcherv3.ValueMatcher, v *structpb.Value) bool {
 	panic("the oracle does not know this value matcher")
 }
 
-// template reads a path template as a regular expression: a way of its own to the meaning that authz.Template has.
+// matchTemplate reports whether the request's path matches the URI template in
+// m. It converts the template to a regular expression, which makes it
+// independent of the implementation of authz.Template.
 func (w *evaluator) matchTemplate(m *corev3.TypedExtensionConfig) bool {
 	var config uritemplatev3.UriTemplateMatchConfig
 	if err := m.GetTypedConfig().UnmarshalTo(&config); err != nil {
@@ -210,7 +218,8 @@ func (w *evaluator) matchTemplate(m *corev3.TypedExtensionConfig) bool {
 
 var templateVariableRegexp = regexp.MustCompile(`\{[a-zA-Z][a-zA-Z0-9_]*(=([^}]*))?\}`)
 
-// templateRegex is the expression for a template.
+// templateRegex returns the regular expression that is equivalent to the path
+// template text.
 func templateRegex(text string) *regexp.Regexp {
 	if re, ok := regexCache.Load("template " + text); ok {
 		return re.(*regexp.Regexp)

@@ -1,8 +1,10 @@
-// Package oracle is a plain reading of Envoy's RBAC protobufs, clause by clause, as Envoy 1.40 means them. It shares no code
-// with authz, is not fast, and says what Envoy says: the differential test holds it against a real one.
+// Package oracle is a simple interpreter for Envoy's RBAC protobufs, with the
+// semantics of Envoy 1.40. It shares no code with authz and is not optimized.
+// The differential test verifies it against a real Envoy.
 //
-// Each deliberate difference of authz is a switch, an [Exception]. With all of them it says what authz says. So a disagreement
-// between authz and Envoy is explained exactly, or not at all.
+// Each deliberate difference of authz is a switch, called an [Exception]. With
+// all exceptions enabled, the oracle behaves like authz. A disagreement between
+// authz and Envoy is therefore either explained exactly or not at all.
 package oracle
 
 import (
@@ -17,31 +19,40 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/pair"
 )
 
-// Exception is a set of deliberate differences.
+// An Exception is a bit set of deliberate differences between authz and Envoy.
 type Exception uint8
 
-// The deliberate differences; the package comment of authz has the reasons.
+// The deliberate differences. The package documentation of authz explains the
+// reasons.
 const (
-	// RepeatedHeader: a header on several lines has to match on each line to allow, and on one line, or as the joined list, to
-	// deny. Envoy takes any line that matches, and knows only the joined list of headers that it keeps on one line.
+	// RepeatedHeader applies to a header with several lines. To allow a
+	// request, every line must match. To deny it, one line or the joined list
+	// must match. Envoy accepts a match on any line, and sees only the joined
+	// list for [InlineHeaders].
 	RepeatedHeader Exception = 1 << iota
-	// UnknownAddress: an address that is not known is in every range that denies, and in none that allows.
+	// UnknownAddress treats an unknown address as inside every range that
+	// denies a request, and outside every range that allows it.
 	UnknownAddress
-	// NoCertificate: a TLS client without a certificate is nobody.
+	// NoCertificate treats a TLS client without a certificate as
+	// unauthenticated.
 	NoCertificate
-	// MappedAddress: an IPv4 address written as IPv6 (::ffff:10.0.0.1) is possibly the IPv4 address too. To Envoy it is in ranges of
-	// IPv6 only. Whoever writes x-forwarded-for chooses the form.
+	// MappedAddress lets an IPv4-mapped IPv6 address, such as ::ffff:10.0.0.1,
+	// possibly match as the IPv4 address too. Envoy matches it only against
+	// IPv6 ranges, although the sender of x-forwarded-for can choose either
+	// form.
 	MappedAddress
-	// HostCase: the letters of a host have no case for a test that only has to hold possibly, whatever the matcher says.
+	// HostCase ignores the case of a host wherever a possible match is
+	// sufficient, even if the matcher is case-sensitive.
 	HostCase
-	// ForwardedAddress: a DENY by remote_ip also sees the peer of a request whose client x-forwarded-for names.
+	// ForwardedAddress makes a DENY on remote_ip also match the peer's address
+	// when x-forwarded-for names another client.
 	ForwardedAddress
 
-	// All of them are what authz does.
+	// AllExceptions enables every exception, which gives the behavior of authz.
 	AllExceptions = RepeatedHeader | UnknownAddress | NoCertificate | MappedAddress | HostCase | ForwardedAddress
 )
 
-// Exceptions lists them by name.
+// ExceptionNames maps each exception to a short description.
 var ExceptionNames = map[Exception]string{
 	RepeatedHeader:   "a header on several lines",
 	UnknownAddress:   "an address that is not known",
@@ -51,7 +62,8 @@ var ExceptionNames = map[Exception]string{
 	ForwardedAddress: "the peer behind x-forwarded-for",
 }
 
-// Decide says what a chain answers, with the exceptions that are given: 0 is Envoy.
+// Decide returns the outcome of the filter chain s for r, with the exceptions
+// in with enabled. With no exceptions, the outcome is Envoy's.
 func Decide(s *pair.Set, r *authz.Request, with Exception) pair.Outcome {
 	a := pair.Outcome{Allowed: true}
 	last := 0
@@ -87,7 +99,9 @@ func replaceSpace(c rune) rune {
 	return c
 }
 
-// engine tries the policies in the order of their names.
+// evaluateRules evaluates the policies of rules in name order. It returns the
+// name of the first matching policy, if any, and the result "allowed" or
+// "denied".
 func evaluateRules(rules *rbacv3.RBAC, r *authz.Request, with Exception) (policy, result string) {
 	certain := rules.GetAction() == rbacv3.RBAC_ALLOW
 	w := evaluator{r, with, !certain}
@@ -111,12 +125,14 @@ func evaluateRules(rules *rbacv3.RBAC, r *authz.Request, with Exception) (policy
 	return "", allowed
 }
 
-// world is a request and how to read it. The argument "certain" of its methods says which reading an exception takes: whether
-// a test has to hold certainly, or only possibly. Without an exception both are the same.
+// An evaluator matches one request with a set of exceptions enabled. The
+// parameter certain of its methods selects how an exception resolves an
+// ambiguity: if it is true, the condition must certainly match, and otherwise a
+// possible match is sufficient. Without exceptions, certain has no effect.
 type evaluator struct {
 	*authz.Request
 	exceptions     Exception
-	notAllowAction bool // or logs: the action is not ALLOW
+	notAllowAction bool // the action is DENY or LOG
 }
 
 func (w *evaluator) matchPermission(m *rbacv3.Permission, certain bool) bool {

@@ -10,7 +10,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/pair"
 )
 
-// With its exceptions the oracle is authz, which can be seen without an Envoy; and each exception changes something.
+// TestOracleWithExceptionsMatchesAuthz verifies, without an Envoy, that the
+// oracle with all exceptions agrees with authz, and that each exception changes
+// at least one outcome.
 func TestOracleWithExceptionsMatchesAuthz(t *testing.T) {
 	changed := map[oracle.Exception]int{}
 	for i := range uint64(3000) {
@@ -64,7 +66,9 @@ func describeRequest(v *authz.Request, c *pair.Conn) string {
 	return fmt.Sprintf("%s %s %q on %v", v.Method, v.Path, v.Authority, c)
 }
 
-// The table of headers is authz's: a copy that was made by asking Envoy, so that neither is taken from the other by mistake.
+// TestInlineHeadersMatchAuthz verifies that authz knows every header in the
+// oracle's list. The oracle has a separate list, obtained by probing Envoy, so
+// that an error in one is not copied to the other.
 func TestInlineHeadersMatchAuthz(t *testing.T) {
 	for _, name := range oracle.InlineHeaders {
 		if !authz.OneLine(name) {

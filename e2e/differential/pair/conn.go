@@ -8,21 +8,25 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 )
 
-// Listener is the settings of a listener's HTTP connection manager that decide how its filters see a request.
+// A Listener holds the HTTP connection manager settings that determine how a
+// listener's filters see a request.
 type Listener struct {
 	Name              string
 	PathNormalization pathnorm.Options // Istio's pathNormalization
-	// TrustedHops is xff_num_trusted_hops.
+	// TrustedHops is Envoy's xff_num_trusted_hops.
 	TrustedHops int
-	// UseRemoteAddress is use_remote_address: the peer is the client, but for trusted hops.
+	// UseRemoteAddress is Envoy's use_remote_address. If it is true, the
+	// connection's peer is the client, unless there are trusted hops.
 	UseRemoteAddress bool
 	TLS              bool
-	// Pipe is a Unix socket: then no address of the connection is known.
+	// UnixSocket makes the listener use a Unix socket, so that the connection's
+	// addresses are unknown.
 	UnixSocket bool
 }
 
-// Listeners are the HTTP listeners of the reference. Istio's waypoints have BASE and trust nobody (use_remote_address is
-// false there, which in Envoy means that x-forwarded-for is believed).
+// Listeners lists the HTTP listeners of the reference Envoy. Istio's waypoints
+// use BASE normalization and no trusted hops. They leave use_remote_address
+// false, which makes Envoy trust x-forwarded-for.
 var Listeners = []Listener{
 	{Name: "none", PathNormalization: pathnorm.None},
 	{Name: "base", PathNormalization: pathnorm.Base},
@@ -33,20 +37,22 @@ var Listeners = []Listener{
 	{Name: "pipe", PathNormalization: pathnorm.Base, UseRemoteAddress: true, UnixSocket: true},
 }
 
-// Conn is a connection to one of the Listeners, or to the TCP listener.
+// A Conn describes a connection to one of [Listeners] or to the TCP listener.
 type Conn struct {
-	Listener *Listener // nil: TCP
-	// Source and Destination are the addresses of the socket, on the loopback; the destination's port is the listener's. A Unix
-	// socket has none.
+	Listener *Listener // nil for the TCP listener
+	// Source and Destination are the loopback addresses of the socket. The
+	// destination port is the listener's. Both are zero for a Unix socket.
 	Source, Destination netip.Addr
-	// ProxySource and ProxyDestination are what a PROXY header (version 2) says, both or neither.
+	// ProxySource and ProxyDestination are the addresses in a version 2 PROXY
+	// header. Either both or neither are set.
 	ProxySource, ProxyDestination netip.AddrPort
-	// ServerName and Client are for TLS. A nil Client is one without a certificate.
+	// ServerName is the SNI of a TLS connection. Client describes the client
+	// certificate, and is nil if there is none.
 	ServerName string
 	Client     *authz.Peer
 }
 
-// Proxied reports whether the connection begins with a PROXY header.
+// HasProxyHeader reports whether the connection begins with a PROXY header.
 func (c *Conn) HasProxyHeader() bool { return c.ProxySource.IsValid() }
 
 func (c *Conn) String() string {
@@ -64,7 +70,7 @@ func (c *Conn) String() string {
 	return s
 }
 
-// peer is the address that the connection's remote end has for Envoy.
+// peerAddr returns the remote address of the connection as Envoy sees it.
 func (c *Conn) peerAddr() netip.Addr {
 	if c.HasProxyHeader() {
 		return c.ProxySource.Addr()
@@ -72,7 +78,8 @@ func (c *Conn) peerAddr() netip.Addr {
 	return c.Source
 }
 
-// destination is the local address that Envoy sees. listenPort is the listener's.
+// destination returns the local address of the connection as Envoy sees it.
+// listenPort is the listener's port.
 func (c *Conn) destination(listenPort uint16) netip.AddrPort {
 	if c.HasProxyHeader() {
 		return c.ProxyDestination

@@ -18,7 +18,8 @@ func listenerByName(t *testing.T, name string) *pair.Listener {
 	return &pair.Listeners[i]
 }
 
-// What Envoy takes for the client's address, by the listener's trust in x-forwarded-for.
+// TestRemoteAddress verifies the client address that is derived from
+// x-forwarded-for under each listener's trust settings.
 func TestRemoteAddress(t *testing.T) {
 	peer := netip.MustParseAddr("127.0.0.2")
 	for _, c := range []struct {

@@ -12,16 +12,18 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 )
 
-// Names of headers that carry to Envoy what a request does not have of itself. The reference's first filters read them.
+// Names of the headers that pass test inputs to Envoy that are not normally
+// part of a request. The first filters of the reference Envoy read them.
 const (
-	SetHeader       = "x-set"       // which set of policies
+	SetHeader       = "x-set"       // selects the policy set
 	PrincipalHeader = "x-principal" // becomes filter state io.istio.peer_principal
 	AddressHeader   = "x-address"   // becomes filter state AddressKey
-	ClaimsHeader    = "x-claims"    // becomes the metadata of envoy.filters.http.jwt_authn, and is removed
-	OtherHeader     = "x-other"     // becomes the metadata of OtherNamespace, and is removed
+	ClaimsHeader    = "x-claims"    // becomes JWTNamespace metadata; removed
+	OtherHeader     = "x-other"     // becomes OtherNamespace metadata; removed
 )
 
-// Where the values of those headers end up.
+// Metadata namespaces, metadata keys and filter state keys under which the
+// reference Envoy stores the test inputs.
 const (
 	JWTNamespace   = "envoy.filters.http.jwt_authn"
 	JWTPayload     = "payload"
@@ -31,7 +33,8 @@ const (
 	AddressKey     = "differential.address"
 )
 
-// RouteMetadata is the metadata of every route of the reference.
+// RouteMetadata returns the metadata that every route of the reference Envoy
+// has.
 func RouteMetadata() map[string]*structpb.Struct {
 	return map[string]*structpb.Struct{RouteNamespace: {Fields: map[string]*structpb.Value{
 		"tier": structpb.NewStringValue("gold"), "level": structpb.NewNumberValue(3), "on": structpb.NewBoolValue(true),
@@ -41,24 +44,28 @@ func RouteMetadata() map[string]*structpb.Struct {
 	}}}
 }
 
-// Line is a header line.
+// A HeaderLine is one header line of a request.
 type HeaderLine struct{ Name, Value string }
 
-// Request is an HTTP/1.1 request without a body, or with HTTP false a TCP session.
+// A Request is an HTTP/1.1 request without a body or, if HTTP is false, a TCP
+// session.
 type Request struct {
 	HTTP           bool
 	Method, Target string
 	Host           string
 	HeaderLines    []HeaderLine
-	// Principal is the peer's identity in filter state; "" is none.
+	// Principal is the peer's identity in filter state. It may be empty.
 	Principal string
-	// Address is an address in filter state, under AddressKey; "" is none.
+	// FilterStateAddress is an IP address stored in filter state under
+	// AddressKey. It may be empty.
 	FilterStateAddress string
-	// Claims is the JWT payload, Other a value in the metadata of another filter; nil is none.
+	// Claims is the JWT payload, and OtherMetadata is a value in the metadata
+	// of another filter. Either may be nil.
 	Claims, OtherMetadata *structpb.Value
 }
 
-// AppendWire appends the request's bytes, for the set of a name.
+// AppendWire appends the HTTP/1.1 encoding of r to b, with a header that
+// selects the policy set named set.
 func (r *Request) AppendWire(b []byte, set string) []byte {
 	b = append(append(append(b, r.Method...), ' '), r.Target...)
 	b = append(b, " HTTP/1.1\r\n"...)
@@ -85,17 +92,20 @@ func (r *Request) AppendWire(b []byte, set string) []byte {
 	return append(b, "\r\n"...)
 }
 
-// encode writes a value as the filter header_to_metadata reads it.
+// encodeMetadataValue encodes v in the form that the header_to_metadata filter
+// reads.
 func encodeMetadataValue(v *structpb.Value) string {
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(v)
 	if err != nil {
-		panic(err) // a value without a kind, which the generators do not make
+		panic(err) // generated values always have a kind
 	}
 	return base64.StdEncoding.EncodeToString(b)
 }
 
-// View returns what the filters behind the connection see of the request; ok is false when the path cannot be normalised,
-// which is answered 400 before any filter runs. listenPort is the port of the connection's listener.
+// View returns the request attributes that Envoy's filters see when r is sent
+// on c. listenPort is the port of the connection's listener. ok is false if the
+// path cannot be normalized, in which case Envoy responds with 400 before any
+// filter runs.
 func (r *Request) View(c *Conn, listenPort uint16) (view *authz.Request, ok bool) {
 	v := &authz.Request{
 		SourceIP: c.peerAddr(), DirectRemoteIP: c.Source, RemoteIP: c.peerAddr(),
@@ -109,7 +119,7 @@ func (r *Request) View(c *Conn, listenPort uint16) (view *authz.Request, ok bool
 	v.HTTP, v.Method, v.Scheme, v.Authority, v.Path, v.PathNormalized = true, r.Method, "http", r.Host, path, true
 	v.Headers, v.Metadata = (*requestHeaders)(r), (*requestMetadata)(r)
 	if c.Listener.UnixSocket {
-		v.Destination = netip.AddrPort{} // not even the port
+		v.Destination = netip.AddrPort{} // the port is unknown too
 	}
 	if c.Listener.TLS {
 		v.Scheme, v.Peer = "https", c.Client
@@ -130,7 +140,8 @@ func (r *Request) headerValues(name string) []string {
 	return all
 }
 
-// remoteIP is the client's address as Envoy's connection manager finds it.
+// remoteIP returns the client address that Envoy's connection manager derives
+// from c and the x-forwarded-for values.
 func remoteIP(c *Conn, forwardedFor []string) netip.Addr {
 	list := strings.Split(strings.Join(forwardedFor, ","), ",")
 	hops := c.Listener.TrustedHops
@@ -138,7 +149,7 @@ func remoteIP(c *Conn, forwardedFor []string) netip.Addr {
 		if hops == 0 {
 			return c.peerAddr()
 		}
-		hops-- // the peer is the last of the trusted
+		hops-- // the peer is the last trusted hop
 	}
 	if hops >= len(list) {
 		return c.peerAddr()
@@ -150,7 +161,8 @@ func remoteIP(c *Conn, forwardedFor []string) netip.Addr {
 	return addr
 }
 
-// headers gives header lines as they were received.
+// requestHeaders exposes a Request's header lines to authz, as they were
+// received.
 type requestHeaders Request
 
 func (h *requestHeaders) Header(name string, i int) (string, bool) {

@@ -11,29 +11,34 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/rbac"
 )
 
-// MaxFilters is how many RBAC filters a chain has places for. istiod makes up to three.
+// MaxFilters is the maximum number of RBAC filters in a chain. istiod generates
+// up to three.
 const MaxFilters = 4
 
-// Set is the policies of one filter chain.
+// A Set holds the policies of one filter chain.
 type Set struct {
-	// Filters in the order of the chain, at most MaxFilters.
+	// Filters holds at most MaxFilters filters, in chain order.
 	Filters []Filter
-	// Network says that the filters are network filters, which see no HTTP.
+	// Network reports whether the filters are network filters, which do not see
+	// HTTP attributes.
 	Network bool
-	// Origin says what made the set: the generator, with its seed.
+	// Origin describes the generator and the seed that produced the set.
 	Origin string
 }
 
-// Filter is one RBAC filter. Nil rules enforce, or report, nothing.
+// A Filter is one RBAC filter. If Rules is nil, the filter enforces nothing. If
+// ShadowRules is nil, it reports no shadow result.
 type Filter struct {
 	Rules, ShadowRules *rbacv3.RBAC
 }
 
-// Prefix stands before the metadata keys of the i-th filter, so that the results of several filters, which share one
-// namespace, do not replace each other.
+// StatPrefix returns the prefix for the metadata keys of the i-th filter. All
+// filters share one metadata namespace, so without it they would overwrite each
+// other's results.
 func StatPrefix(i int) string { return fmt.Sprintf("f%d_", i) }
 
-// HTTP is the configuration of the i-th filter.
+// HTTPFilterConfig returns the configuration of the i-th filter as an HTTP
+// filter.
 func (s *Set) HTTPFilterConfig(i int) *httpv3.RBAC {
 	f := s.Filters[i]
 	return &httpv3.RBAC{
@@ -42,7 +47,8 @@ func (s *Set) HTTPFilterConfig(i int) *httpv3.RBAC {
 	}
 }
 
-// TCP is the configuration of the i-th filter of a network set.
+// NetworkFilterConfig returns the configuration of the i-th filter as a network
+// filter.
 func (s *Set) NetworkFilterConfig(i int) *networkv3.RBAC {
 	f := s.Filters[i]
 	return &networkv3.RBAC{
@@ -50,13 +56,13 @@ func (s *Set) NetworkFilterConfig(i int) *networkv3.RBAC {
 	}
 }
 
-// Compiled is a set as authz decides with it.
+// A CompiledSet is a [Set] that has been compiled for evaluation by authz.
 type CompiledSet struct {
 	chain   authz.Chain
 	network bool
 }
 
-// Compile makes authz's program of a set, through the front end that the proxy uses.
+// Compile compiles s for authz, using the same front end as the proxy.
 func (s *Set) Compile() (*CompiledSet, error) {
 	c := &CompiledSet{network: s.Network}
 	for i := range s.Filters {
@@ -75,23 +81,28 @@ func (s *Set) Compile() (*CompiledSet, error) {
 	return c, nil
 }
 
-// Answer is what a chain says of a request, in the terms of Envoy's dynamic metadata and response code details.
+// An Outcome is the result of evaluating a filter chain for a request, in terms
+// of Envoy's dynamic metadata and response code details.
 type Outcome struct {
 	Allowed bool
-	Details string // of the denial
+	Details string // response code details of a denial
 	Filters [MaxFilters]FilterOutcome
 }
 
-// FilterAnswer is the results of one filter. A result is "allowed" or "denied", and "" where there are no rules or the request
-// did not come so far. A policy is "" where none matched. What Envoy does not tell is "" too, see Visible.
+// A FilterOutcome holds the results of one filter. A result is "allowed" or
+// "denied", or empty if the filter has no rules or was not reached. A policy is
+// empty if none matched. Values that Envoy does not expose are also empty; see
+// [Outcome.ClearUnobservable].
 type FilterOutcome struct {
 	Policy, Result             string
 	ShadowPolicy, ShadowResult string
 }
 
-// Visible takes away what Envoy does not tell, of a chain that came as far as the last filter. The network filter writes no
-// result of its rules. The HTTP filter that denies writes its results after it has answered, which is too late for the answer
-// to have them; Details tells of the denial.
+// ClearUnobservable clears the values in a that Envoy does not expose. last is
+// the index of the last filter that ran. The network filter records no result
+// for its enforced rules. An HTTP filter that denies a request records its
+// results only after it has sent the response, too late for the response to
+// include them. Details still describes the denial.
 func (a *Outcome) ClearUnobservable(last int, network bool) {
 	if network {
 		for i := range a.Filters {
@@ -102,8 +113,9 @@ func (a *Outcome) ClearUnobservable(last int, network bool) {
 	}
 }
 
-// Decide gives authz's answer. It is an error if the chain's verdict is not that of its stages, or an explanation not that of
-// the decision.
+// Decide returns authz's outcome for r. It returns an error if the decision of
+// the whole chain differs from that of its stages or, if explain is true, from
+// the decision in the chain's explanation.
 func (c *CompiledSet) Decide(r *authz.Request, explain bool) (Outcome, error) {
 	a := Outcome{Allowed: true}
 	last := 0
@@ -137,5 +149,5 @@ func (c *CompiledSet) Decide(r *authz.Request, explain bool) (Outcome, error) {
 	return a, nil
 }
 
-// Explain says why authz decides as it does.
+// Explain returns authz's explanation of its decision for r.
 func (c *CompiledSet) Explain(r *authz.Request) authz.ChainExplanation { return c.chain.Explain(r) }

@@ -19,7 +19,7 @@ const (
 	serverKeyFile  = "server.key"
 )
 
-// authority issues the certificates of the TLS listener and of its clients.
+// A certAuthority issues the certificates of the TLS listener and its clients.
 type certAuthority struct {
 	root *testpki.Certificate
 }
@@ -28,7 +28,8 @@ func newCertAuthority() *certAuthority {
 	return &certAuthority{root: testpki.NewCA("differential root")}
 }
 
-// client issues a certificate that Envoy will read as the peer. Of the subject it knows the forms "CN=…" and "CN=…,O=…".
+// issueClientCert issues a certificate from which Envoy derives the peer
+// identity p. The subject must have the form "CN=…" or "CN=…,O=…".
 func (a *certAuthority) issueClientCert(p *authz.Peer) (tls.Certificate, error) {
 	var t x509.Certificate
 	t.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}
@@ -51,7 +52,8 @@ func (a *certAuthority) issueClientCert(p *authz.Peer) (tls.Certificate, error) 
 	return a.root.Issue(t).TLS(), nil
 }
 
-// write leaves the files that Envoy reads.
+// writeServerFiles writes the root certificate and a new server certificate and
+// key to dir, for Envoy to read.
 func (a *certAuthority) writeServerFiles(dir string) error {
 	server := a.root.Issue(x509.Certificate{
 		DNSNames: []string{"reference"}, Subject: pkix.Name{CommonName: "reference"},

@@ -9,12 +9,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/pair"
 )
 
-// object is a piece of configuration on its way to JSON.
+// A jsonObject is a part of Envoy's configuration that will be encoded as JSON.
 type jsonObject = map[string]any
 
 type jsonList = []any
 
-// typed is an extension's configuration.
+// typedExtension returns the configuration of the named extension, with config
+// as its typed_config.
 func typedExtension(name, typeURL string, config jsonObject) jsonObject {
 	c := jsonObject{"@type": "type.googleapis.com/" + typeURL}
 	for k, v := range config {
@@ -23,7 +24,8 @@ func typedExtension(name, typeURL string, config jsonObject) jsonObject {
 	return jsonObject{"name": name, "typed_config": c}
 }
 
-// Echoed in the answer: what the filters decided, and what they saw.
+// Names of the response headers in which Envoy echoes the filters' decisions
+// and the attributes that they saw.
 const (
 	detailsHeader         = "d"
 	rbacHeader            = "m" // metadata of the RBAC filters
@@ -50,8 +52,10 @@ func headerOption(name, value string) jsonObject {
 	return jsonObject{"header": jsonObject{"key": name, "value": value}}
 }
 
-// bootstrap is the configuration but for the sets. dir has the certificates, and gets the Unix socket. The listeners of pair.Listeners get ports of the system's choice, on all
-// addresses of both families.
+// httpBootstrap returns Envoy's configuration except for the policy sets, which
+// Envoy reads from the file routes. dir holds the certificates and the Unix
+// socket. The other listeners of pair.Listeners bind ephemeral ports on all
+// IPv4 and IPv6 addresses.
 func httpBootstrap(routes, dir string) ([]byte, error) {
 	var listeners jsonList
 	for i := range pair.Listeners {
@@ -60,7 +64,8 @@ func httpBootstrap(routes, dir string) ([]byte, error) {
 	return json.Marshal(jsonObject{
 		"node": jsonObject{"id": "reference", "cluster": "differential"},
 		"layered_runtime": jsonObject{"layers": jsonList{jsonObject{"name": "static", "static_layer": jsonObject{
-			// As Istio's bootstrap: fragments are stripped rather than refused, and long expressions are taken.
+			// As in Istio's bootstrap, strip URL fragments instead of rejecting
+			// them, and accept long regular expressions.
 			"envoy.reloadable_features.http_reject_path_with_fragment": false,
 			"re2.max_program_size.error_level":                         32768,
 		}}}},
@@ -116,7 +121,8 @@ func transportSocket(certificates string) jsonObject {
 		})
 }
 
-// manager is the connection manager, with Istio's settings for a mode of normalisation.
+// connectionManager returns the HTTP connection manager for l, with Istio's
+// settings for its path normalization mode.
 func connectionManager(l *pair.Listener, routes string) jsonObject {
 	escapedSlashes := "KEEP_UNCHANGED"
 	if l.PathNormalization.UnescapeSlashes {
@@ -165,7 +171,8 @@ func connectionManager(l *pair.Listener, routes string) jsonObject {
 
 func filterName(i int) string { return fmt.Sprint("rbac", i) }
 
-// everything is a filter of access logs, and of local replies, that all pass.
+// matchAllFilter returns an access log filter that matches every request. Local
+// reply mappers use the same filter type.
 func matchAllFilter() jsonObject {
 	return jsonObject{
 		"status_code_filter": jsonObject{
@@ -182,7 +189,8 @@ func metadataRule(header, namespace, key string) jsonObject {
 	}}
 }
 
-// peerRule notes the client's address, as istiod has the listener of the tunnels do.
+// peerAddressRule returns a rule that stores the client's address in filter
+// state, as istiod configures for the HBONE listener.
 func peerAddressRule() jsonObject {
 	return jsonObject{
 		"object_key": authz.PeerDirectRemoteIP, "factory_key": "envoy.network.ip",

@@ -16,10 +16,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/pair"
 )
 
-// timeout of one answer, and of a connection's start.
+// ioTimeout is the time limit for one response and for establishing a
+// connection.
 const ioTimeout = 20 * time.Second
 
-// Conn is a connection to Envoy, for one goroutine.
+// A Conn is a connection to Envoy. It is not safe for concurrent use.
 type Conn struct {
 	envoy   *Envoy
 	spec    *pair.Conn
@@ -27,7 +28,8 @@ type Conn struct {
 	reader  *bufio.Reader
 }
 
-// Dial opens a connection from the addresses that c names, with its PROXY header or TLS handshake.
+// Dial opens a connection with the addresses in c, and sends the PROXY header
+// or performs the TLS handshake that c specifies.
 func (e *Envoy) Dial(ctx context.Context, c *pair.Conn) (*Conn, error) {
 	d := net.Dialer{Timeout: ioTimeout}
 	network, address := "unix", unixSocketPath(e.dir, c.Listener)
@@ -62,7 +64,7 @@ func (c *Conn) handshake(ctx context.Context) error {
 	}
 	config := &tls.Config{
 		ServerName: c.spec.ServerName, InsecureSkipVerify: true,
-	} //nolint:gosec // whose server it is does not matter here
+	} // the server's identity is irrelevant
 	if c.spec.Client != nil {
 		cert, err := c.envoy.clientCert(c.spec.Client)
 		if err != nil {
@@ -75,8 +77,8 @@ func (c *Conn) handshake(ctx context.Context) error {
 	return t.HandshakeContext(ctx)
 }
 
-// Close ends the connection.
-func (c *Conn) Close() { _ = c.netConn.Close() } // all that was wanted has been read
+// Close closes the connection.
+func (c *Conn) Close() { _ = c.netConn.Close() } // all responses have been read
 
 func (c *Conn) send(b []byte) error {
 	if err := c.netConn.SetDeadline(time.Now().Add(ioTimeout)); err != nil {
@@ -86,13 +88,13 @@ func (c *Conn) send(b []byte) error {
 	return err
 }
 
-// tlv is a field of a PROXY header.
+// A proxyTLV is a type-length-value field of a PROXY header.
 type proxyTLV struct {
 	kind  byte
 	value string
 }
 
-// proxyHeader is version 2 of the PROXY protocol.
+// proxyHeader returns a PROXY protocol version 2 header.
 func proxyHeader(source, destination netip.AddrPort, fields []proxyTLV) []byte {
 	var body []byte
 	family := byte(0x11) // TCP over IPv4
@@ -104,21 +106,23 @@ func proxyHeader(source, destination netip.AddrPort, fields []proxyTLV) []byte {
 	body = binary.BigEndian.AppendUint16(body, destination.Port())
 	for _, f := range fields {
 		body = append(binary.BigEndian.AppendUint16(append(body, f.kind), uint16(len(f.value))),
-			f.value...) //nolint:gosec // short
+			f.value...) // values are short
 	}
 	b := append([]byte("\r\n\r\n\x00\r\nQUIT\n"), 0x21, family)
-	return append(binary.BigEndian.AppendUint16(b, uint16(len(body))), body...) //nolint:gosec // short
+	// The header is short.
+	return append(binary.BigEndian.AppendUint16(b, uint16(len(body))), body...)
 }
 
-// Question is a request for one of the loaded sets.
+// A Query is a request to be evaluated by one of the loaded policy sets.
 type Query struct {
-	SetIndex int // index in what was loaded
+	SetIndex int // index into the sets passed to Load
 	Request  *pair.Request
 }
 
-// Ask sends questions over one connection, and over more connections like it where Envoy ends one, and hands on each reply.
-// A question waits for the answer to the one before: with several on their way Envoy 1.40 may stop after the second, or end
-// the connection.
+// RunQueries sends queries on a connection described by c and calls onReply
+// with each reply. It reconnects if Envoy closes the connection. Requests are
+// not pipelined, because Envoy 1.40 may then stall after the second request or
+// close the connection.
 func (e *Envoy) RunQueries(ctx context.Context, c *pair.Conn, queries []Query, onReply func(Query, *Reply)) error {
 	var conn *Conn
 	defer func() {

@@ -1,7 +1,13 @@
-// Package reference asks a real Envoy.
+// Package reference runs a real Envoy as the reference implementation of the
+// differential test.
 //
-// One Envoy has an HTTP listener for each of pair.Listeners and one for TCP. All HTTP listeners share one route configuration,
-// read from a file: [Envoy.Load] replaces it with one that has a route per set, chosen by a header, whose per-route
-// configuration fills the RBAC filters. The answer's headers, added to local replies, tell what the filters decided and what
-// they saw.
+// For HTTP, a single Envoy has a listener for each of pair.Listeners. All of
+// them share one route configuration, which is read from a file. [Envoy.Load]
+// replaces that file with one that has a route for each policy set. A request
+// header selects the route, and the route's per-filter configuration supplies
+// the RBAC rules. Headers added to the local replies report the filters'
+// decisions and the attributes that they saw.
+//
+// For TCP, [RunTCPSessions] starts a separate Envoy with one filter chain for
+// each set.
 package reference

@@ -16,11 +16,12 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/envoy"
 )
 
-// Envoy is a running reference. Ask may be called from many goroutines at once, Load only while nobody asks.
+// Envoy is a running reference Envoy. RunQueries may be called concurrently,
+// but Load must not be called while queries are running.
 type Envoy struct {
 	process    *envoy.Process
 	dir        string
-	ports      map[string]uint16 // by the listener's name
+	ports      map[string]uint16 // by listener name
 	generation int
 	ca         *certAuthority
 
@@ -28,7 +29,7 @@ type Envoy struct {
 	clientCerts map[string]tls.Certificate
 }
 
-// Start runs an Envoy that has no sets yet.
+// Start starts an Envoy without any policy sets.
 func Start(ctx context.Context) (_ *Envoy, err error) {
 	dir, err := os.MkdirTemp("", "differential-")
 	if err != nil {
@@ -75,20 +76,21 @@ func (e *Envoy) recordListenerPort(ctx context.Context, listener string) error {
 	return err
 }
 
-// Stop ends the Envoy.
+// Stop terminates Envoy and removes its files.
 func (e *Envoy) Stop() {
 	if e.process != nil {
-		_ = e.process.Stop() // if it had ended before, whoever asked it has said so
+		_ = e.process.Stop() // an early exit was already reported
 	}
-	_ = os.RemoveAll(e.dir) // the system cleans its temporary directory
+	_ = os.RemoveAll(e.dir) // best-effort cleanup
 }
 
-// Port of a listener.
+// Port returns the port that the listener l is bound to.
 func (e *Envoy) Port(l *pair.Listener) uint16 { return e.ports[l.Name] }
 
 func (e *Envoy) routesPath() string { return filepath.Join(e.dir, "routes.pb") }
 
-// writeRoutes puts a new file in the place of the old one, in one step.
+// writeRoutes atomically replaces the route file with a new generation for
+// sets.
 func (e *Envoy) writeRoutes(sets []*pair.Set) error {
 	e.generation++
 	b, err := marshalRoutes(sets, e.generation)
@@ -102,12 +104,14 @@ func (e *Envoy) writeRoutes(sets []*pair.Set) error {
 	return os.Rename(tmp, e.routesPath())
 }
 
-// RefusedError says that Envoy does not take a configuration, and why.
+// A RejectedError reports that Envoy rejected a configuration. Reason holds
+// Envoy's log output.
 type RejectedError struct{ Reason string }
 
 func (e *RejectedError) Error() string { return "envoy refuses the sets:\n" + e.Reason }
 
-// Load gives Envoy other sets, and returns when they are in force. A [RefusedError] has Envoy's reason for not taking them.
+// Load replaces Envoy's policy sets with sets and returns when they are active.
+// If Envoy rejects them, it returns a [*RejectedError].
 func (e *Envoy) Load(ctx context.Context, sets []*pair.Set) error {
 	logged := len(e.process.Log())
 	if err := e.writeRoutes(sets); err != nil {
@@ -117,7 +121,7 @@ func (e *Envoy) Load(ctx context.Context, sets []*pair.Set) error {
 	defer cancel()
 	for i := range pair.Listeners {
 		if pair.Listeners[i].TLS {
-			continue // reads the same routes
+			continue // uses the same routes
 		}
 		if err := e.awaitGeneration(ctx, &pair.Listeners[i], logged); err != nil {
 			return err
@@ -126,8 +130,9 @@ func (e *Envoy) Load(ctx context.Context, sets []*pair.Set) error {
 	return nil
 }
 
-// awaitGeneration asks a listener until it knows the route that names the generation, or Envoy has logged that it does not
-// take it.
+// awaitGeneration polls the listener l until it serves the marker route of the
+// current generation, or until Envoy logs that it rejected the update. logged
+// is the length of the log before the update.
 func (e *Envoy) awaitGeneration(ctx context.Context, l *pair.Listener, logged int) error {
 	loopback := netip.MustParseAddr("127.0.0.1")
 	probe := &pair.Request{HTTP: true, Method: "GET", Target: "/", Host: "probe"}
@@ -157,7 +162,7 @@ func (e *Envoy) awaitGeneration(ctx context.Context, l *pair.Listener, logged in
 	}
 }
 
-// Log is the end of what Envoy has logged.
+// Log returns the end of Envoy's log.
 func (e *Envoy) Log() string {
 	select {
 	case <-e.process.Exited():
@@ -169,7 +174,8 @@ func (e *Envoy) Log() string {
 
 func logTail(log string) string { return log[max(0, len(log)-4096):] }
 
-// client returns the certificate of a TLS client, made once.
+// clientCert returns the TLS client certificate for p, which it issues on first
+// use.
 func (e *Envoy) clientCert(p *authz.Peer) (tls.Certificate, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -12,14 +12,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/pair"
 )
 
-// Reply is Envoy's answer to a request.
+// A Reply is Envoy's response to a request.
 type Reply struct {
 	status     int
 	closesConn bool
-	headers    map[string]string // of the echo; by name
+	headers    map[string]string // the echo headers, by name
 }
 
-// read reads one response, of which the body is not wanted.
+// readReply reads one response and discards its body. head must be true if the
+// request's method was HEAD.
 func (c *Conn) readReply(head bool) (*Reply, error) {
 	line, err := c.reader.ReadSlice('\n')
 	if err != nil {
@@ -61,7 +62,8 @@ func (c *Conn) readReply(head bool) (*Reply, error) {
 	return r, err
 }
 
-// Malformed is Envoy's reason for refusing to look at a request, "" when its filters saw it.
+// MalformedReason returns Envoy's reason for rejecting the request before its
+// filters ran, or "" if the filters saw the request.
 func (r *Reply) MalformedReason() string {
 	if r.status == 200 || r.status == 403 && strings.HasPrefix(r.headers[detailsHeader], "rbac_") {
 		return ""
@@ -69,7 +71,7 @@ func (r *Reply) MalformedReason() string {
 	return fmt.Sprintf("%d %s", r.status, r.headers[detailsHeader])
 }
 
-// Answer is what the chain's filters said.
+// Outcome returns the outcome that the chain's RBAC filters reported.
 func (r *Reply) Outcome() (pair.Outcome, error) {
 	a := pair.Outcome{Allowed: r.status == 200}
 	if !a.Allowed {
@@ -87,7 +89,8 @@ func (r *Reply) Outcome() (pair.Outcome, error) {
 	return a, err
 }
 
-// fill reads the metadata of the RBAC filters.
+// fillFromMetadata sets the per-filter results in a from the dynamic metadata
+// of the RBAC filters.
 func fillFromMetadata(a *pair.Outcome, fields map[string]string) error {
 	for key, value := range fields {
 		if len(key) < 3 || key[0] != 'f' || key[1]-'0' >= pair.MaxFilters {
@@ -110,7 +113,8 @@ func fillFromMetadata(a *pair.Outcome, fields map[string]string) error {
 	return nil
 }
 
-// Unlike tells what Envoy's filters saw otherwise than the view says; "" is nothing.
+// DiffView describes how the attributes that Envoy's filters saw differ from v.
+// It returns "" if they are the same.
 func (r *Reply) DiffView(v *authz.Request) string {
 	var diffs []string
 	check := func(name, got, want string) {
@@ -123,7 +127,7 @@ func (r *Reply) DiffView(v *authz.Request) string {
 	check("method", r.headers[methodHeader], ">"+v.Method)
 	check("scheme", r.headers[schemeHeader], ">"+v.Scheme)
 	if !v.DirectRemoteIP.IsValid() {
-		return strings.Join(diffs, "; ") // a Unix socket, which Envoy names by its path
+		return strings.Join(diffs, "; ") // Envoy names a Unix socket by its path
 	}
 	parts := strings.Split(r.headers[addressesHeader], "|")
 	if len(parts) != 4 {

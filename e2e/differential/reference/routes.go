@@ -17,7 +17,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/pair"
 )
 
-// routeFile is a file of routes: one per set, named by its index, and one that tells the generation.
+// marshalRoutes returns the contents of the route file. It has one route for
+// each set, selected by the set's index, and a marker route that identifies the
+// generation.
 func marshalRoutes(sets []*pair.Set, generation int) ([]byte, error) {
 	routes := map[string]*xdsmatcherv3.Matcher_OnMatch{}
 	add := func(name string, r *routev3.Route) error {

@@ -22,17 +22,21 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/envoy"
 )
 
-// Session is a TCP connection for one of the sets.
+// A Session is a TCP connection to be evaluated by one of the policy sets.
 type Session struct {
 	SetIndex int
-	Conn     *pair.Conn // with a PROXY header; TCP replaces its source port, by which the filter chain is chosen
-	Request  *pair.Request
+	// Conn must have a PROXY header. RunTCPSessions replaces its source port,
+	// which selects the filter chain.
+	Conn    *pair.Conn
+	Request *pair.Request
 }
 
-// firstPort is the source port in the PROXY header for set 0. No policy can ask for a source port.
+// firstSourcePort is the source port in the PROXY header for set 0. The source
+// port is free for this purpose, because no policy can match on it.
 const firstSourcePort = 1000
 
-// Fields of the PROXY header, which its listener filter turns into metadata.
+// TLV types of the PROXY header, and the metadata that the listener filter
+// stores their values in.
 const (
 	principalTLVType = 0xE0
 	sessionTLVType   = 0xE1
@@ -40,17 +44,20 @@ const (
 	sessionKey       = "session"
 )
 
-// atOnce is how many sessions are open together.
+// maxConcurrentSessions is the number of sessions that are open at the same
+// time.
 const maxConcurrentSessions = 16
 
-// TCP runs an Envoy with a filter chain for each set, opens the sessions, and returns what Envoy said of each: whether the echo
-// behind the policies answered and, from the access log, which policy decided and what shadow rules found.
+// RunTCPSessions starts an Envoy with a filter chain for each set, opens the
+// sessions, and returns the outcome of each. A session was allowed if the echo
+// filter behind the policies responded. The deciding policy and the shadow
+// results are read from the access log.
 func RunTCPSessions(ctx context.Context, sets []*pair.Set, sessions []Session) (outcomes []pair.Outcome, err error) {
 	dir, err := os.MkdirTemp("", "differential-tcp-")
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = os.RemoveAll(dir) }() // the system cleans its temporary directory
+	defer func() { _ = os.RemoveAll(dir) }() // best-effort cleanup
 	log := filepath.Join(dir, "access.log")
 	config, err := tcpBootstrap(sets, log)
 	if err != nil {
@@ -79,20 +86,21 @@ func RunTCPSessions(ctx context.Context, sets []*pair.Set, sessions []Session) (
 		})
 	}
 	err = group.Wait()
-	if err = errors.Join(err, process.Stop()); err != nil { // which writes the rest of the log
+	if err = errors.Join(err, process.Stop()); err != nil { // stopping flushes the access log
 		return nil, err
 	}
 	return outcomes, fillFromAccessLog(log, outcomes)
 }
 
-// open sends a byte, and reports whether it came back.
+// probeEcho opens the session, sends one byte, and reports whether it was
+// echoed.
 func (s *Session) probeEcho(port uint16, id int) (bool, error) {
 	d := net.Dialer{LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(s.Conn.Source, 0)), Timeout: ioTimeout}
 	c, err := d.Dial("tcp", netip.AddrPortFrom(s.Conn.Destination, port).String())
 	if err != nil {
 		return false, err
 	}
-	defer func() { _ = c.Close() }() // all that was wanted has been read
+	defer func() { _ = c.Close() }() // the response has been read
 	if err := c.SetDeadline(time.Now().Add(ioTimeout)); err != nil {
 		return false, err
 	}
@@ -101,7 +109,7 @@ func (s *Session) probeEcho(port uint16, id int) (bool, error) {
 		fields = append(fields, proxyTLV{principalTLVType, s.Request.Principal})
 	}
 	source := netip.AddrPortFrom(s.Conn.ProxySource.Addr(),
-		firstSourcePort+uint16(s.SetIndex)) //nolint:gosec // a few hundred sets
+		firstSourcePort+uint16(s.SetIndex)) // there are only a few hundred sets
 	if _, err := c.Write(append(proxyHeader(source, s.Conn.ProxyDestination, fields), 'x')); err != nil {
 		return false, err
 	}
@@ -172,13 +180,14 @@ func tcpBootstrap(sets []*pair.Set, log string) ([]byte, error) {
 	})
 }
 
-// readLog completes the answers. Each session has one line.
+// fillFromAccessLog completes outcomes from the access log at path, which must
+// have exactly one line for each session.
 func fillFromAccessLog(path string, outcomes []pair.Outcome) error {
 	f, err := os.Open(path)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = f.Close() }() // read only
+	defer func() { _ = f.Close() }() // opened read-only
 	seen := make([]bool, len(outcomes))
 	lines := bufio.NewScanner(f)
 	for lines.Scan() {

@@ -1,4 +1,5 @@
-// Package shrink makes a pair on which two parties differ small, so that what makes them differ is what is left.
+// Package shrink minimizes a pair on which two implementations disagree, so
+// that only the cause of the disagreement remains.
 package shrink
 
 import (
@@ -12,14 +13,16 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/pair"
 )
 
-// Pair is a set and a request.
+// A Pair is a policy set and a request.
 type Pair struct {
 	Set     *pair.Set
 	Request *pair.Request
 }
 
-// Shrink tries smaller and smaller pairs as long as one of them still fails. fails is given many at once, because asking costs
-// more per time than per pair, and returns the index of one that fails, or -1. It must not be given more than limit.
+// Shrink repeatedly replaces p with a smaller pair that still fails, and
+// returns the last one. It calls fails with batches of at most limit
+// candidates, because the fixed cost of a call exceeds the cost per pair. fails
+// returns the index of a failing candidate, or -1 if there is none.
 func Shrink(p Pair, limit int, fails func([]Pair) (int, error)) (Pair, error) {
 	for {
 		candidates := smallerPairs(p)
@@ -40,7 +43,8 @@ func Shrink(p Pair, limit int, fails func([]Pair) (int, error)) (Pair, error) {
 	}
 }
 
-// smaller lists pairs with one thing less, large things first.
+// smallerPairs returns the variants of p with one element removed or
+// simplified, largest changes first.
 func smallerPairs(p Pair) []Pair {
 	var out []Pair
 	set := func(filters []pair.Filter) {
@@ -98,7 +102,9 @@ func smallerRules(rules *rbacv3.RBAC) []*rbacv3.RBAC {
 	return out
 }
 
-// smallerLists leaves an element out, or makes one smaller. A list stays non-empty, as the API wants it.
+// smallerLists returns the variants of list with one element removed or
+// replaced by a result of smaller. No variant is empty, because the API does
+// not allow that.
 func smallerLists[M any](list []M, smaller func(M) []M) [][]M {
 	var out [][]M
 	for i, m := range list {

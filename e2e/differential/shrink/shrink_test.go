@@ -11,7 +11,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/shrink"
 )
 
-// A fault that needs one header rule and one character of the path leaves no more than those.
+// TestShrink verifies that a failure that needs only one uri_template rule and
+// one character of the path is reduced to those.
 func TestShrink(t *testing.T) {
 	faulty := func(p shrink.Pair) bool {
 		text := ""
@@ -56,7 +57,7 @@ func TestShrink(t *testing.T) {
 	}
 }
 
-// size counts policies.
+// countPolicies returns the number of enforced and shadow policies in s.
 func countPolicies(s *pair.Set) int {
 	n := 0
 	for _, f := range s.Filters {

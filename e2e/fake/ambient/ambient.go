@@ -1,11 +1,15 @@
-// Package ambient switches istiod's ambient mode on for the process that imports it, and with it ServiceEntries for wildcards of TLS, and that
-// waypoints fetch the keys for tokens themselves from servers in the mesh. Who connects in clear may say who it is, since istiod gives
-// client certificates only to proxies that it knows.
+// Package ambient enables istiod's ambient mode in the process that imports it.
+// It also enables wildcard ServiceEntries for TLS, and lets waypoints fetch
+// JWKS themselves from servers in the mesh. Finally, it enables authentication
+// of plaintext xDS clients, because istiod sends client certificates only to
+// authenticated proxies.
 //
-// istiod reads its feature flags from the environment while its packages are initialised, and several depend on
-// PILOT_ENABLE_AMBIENT at that moment. Go initialises packages in the order of their import paths as far as dependencies allow
-// (The Go Programming Language Specification, "Program initialization"): this one needs only os and sorts before istio.io, so
-// the variable is there in time. Start checks that it was.
+// istiod reads its feature flags from the environment during package
+// initialization, and several of them depend on PILOT_ENABLE_AMBIENT at that
+// time. Go initializes packages in import path order, as far as their
+// dependencies allow (see "Program initialization" in the Go specification).
+// This package depends only on the standard library and sorts before istio.io,
+// so the variables are set in time. fake.Start verifies this.
 package ambient
 
 import (
@@ -13,7 +17,8 @@ import (
 	"os"
 )
 
-// Set is the error of setting the environment, nil for success.
+// SetenvErr is the error from setting the environment variables, or nil on
+// success.
 var SetenvErr = errors.Join(os.Setenv("PILOT_ENABLE_AMBIENT", "true"),
 	os.Setenv("ENABLE_WILDCARD_HOST_SERVICE_ENTRIES_FOR_TLS", "true"),
 	os.Setenv("PILOT_JWT_ENABLE_REMOTE_JWKS", "hybrid"), os.Setenv("XDS_AUTH_PLAINTEXT", "true"))

@@ -1,5 +1,7 @@
-// Package silent makes endpoints fall silent, as they do when their node dies or their process hangs, and compares what clients of our waypoint notice
-// with what those of an Envoy do.
+// Package silent makes endpoints unresponsive, as they are when their node dies
+// or their process hangs, and compares the effect on clients of gowaypoint with
+// the effect on clients of Envoy.
 //
-// All of it runs in a network namespace of its own, where packets of a pod can be lost. That needs root.
+// The tests run in a separate network namespace, in which a pod's packets can
+// be dropped. This requires root.
 package silent

@@ -24,19 +24,21 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// pod is a destination in a process of its own, which can be stopped.
+// A podProcess is an upstream pod that runs as a separate process, so that it
+// can be stopped.
 type podProcess struct {
 	addr netip.Addr
 	cmd  *exec.Cmd
 }
 
-// order is what a pod's process is told on its standard input.
+// podConfig is the configuration that a pod process reads from its standard
+// input.
 type podConfig struct {
-	Address   string // of its HBONE port
-	Cert, Key []byte // DER
+	Address   string // the HBONE listen address
+	Cert, Key []byte // DER-encoded
 }
 
-// startPod starts this binary again, as a pod.
+// startPod runs the test binary as a pod that listens on addr.
 func startPod(t *testing.T, s *sidebyside.Side, addr string) *podProcess {
 	t.Helper()
 	id := s.PodTLS().Certificates[0]
@@ -52,16 +54,16 @@ func startPod(t *testing.T, s *sidebyside.Side, addr string) *podProcess {
 	testutil.NoError(t, cmd.Start())
 	t.Cleanup(func() {
 		_ = cmd.Process.Kill()
-		_ = cmd.Wait() // it was killed
+		_ = cmd.Wait() // the process was killed
 	})
 	testutil.NoError(t,
 		json.NewEncoder(in).Encode(podConfig{Address: addr + ":15008", Cert: id.Certificate[0], Key: key}))
-	_, err = io.ReadFull(out, make([]byte, 1)) // it listens
+	_, err = io.ReadFull(out, make([]byte, 1)) // wait until the pod is listening
 	testutil.NoError(t, err)
 	return &podProcess{netip.MustParseAddr(addr), cmd}
 }
 
-// servePod is the pod's process.
+// servePod is the main function of a pod process.
 func servePod() error {
 	var o podConfig
 	if err := json.NewDecoder(os.Stdin).Decode(&o); err != nil {
@@ -88,7 +90,7 @@ func servePod() error {
 	return errors.New("the listener is closed")
 }
 
-// answer is the application.
+// serveOK is the pod's application. It responds to every request on c with 200.
 func serveOK(c *sidebyside.Conn) {
 	c.ServeHTTP1(func(*http.Request) bool {
 		_, err := io.WriteString(c, "HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok")
@@ -96,12 +98,14 @@ func serveOK(c *sidebyside.Conn) {
 	})
 }
 
-// freeze stops the process: its kernel goes on taking connections and data.
+// freeze stops the pod's process. The kernel keeps accepting connections and
+// data for it.
 func (p *podProcess) freeze() error { return p.cmd.Process.Signal(syscall.SIGSTOP) }
 
 func (p *podProcess) thaw() error { return p.cmd.Process.Signal(syscall.SIGCONT) }
 
-// die makes the kernel lose all packets that the pod sends, resets and acknowledgements too, as when its node is gone.
+// dropPackets makes the kernel drop every packet that the pod sends, including
+// resets and acknowledgments, as if its node were down.
 func (p *podProcess) dropPackets() error { return netlink.RuleAdd(p.blackholeRule()) }
 
 func (p *podProcess) restorePackets() error { return netlink.RuleDel(p.blackholeRule()) }
@@ -113,7 +117,9 @@ func (p *podProcess) blackholeRule() *netlink.Rule {
 	return r
 }
 
-// The kernel looks up local addresses before all rules. In our own namespace we put that behind those of lost packets.
+// By default, the kernel looks up local addresses before all other routing
+// rules. In the test's namespace, these priorities put the blackhole rules
+// first.
 const blackholeRulePriority, localRulePriority = 5, 10
 
 func demoteLocalRule() error {

@@ -29,10 +29,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// What this binary is told when it starts itself.
+// These environment variables select the role of the test binary when it runs
+// itself.
 const (
-	podModeEnv     = "SILENT_POD"    // set: it is a pod
-	inNamespaceEnv = "SILENT_INSIDE" // set: it is in its own network namespace
+	podModeEnv     = "SILENT_POD"    // if set, run as a pod
+	inNamespaceEnv = "SILENT_INSIDE" // if set, already in the network namespace
 )
 
 func TestMain(m *testing.M) {
@@ -57,7 +58,8 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// enter gets the binaries, which may have to be downloaded, and runs the tests in a network namespace of their own.
+// runInNamespace obtains the proxy binaries, which may require a download, and
+// then reruns the tests in a new network namespace.
 func runInNamespace() error {
 	if os.Geteuid() != 0 {
 		const reason = "NOT RUN: making a network namespace needs root"
@@ -82,7 +84,9 @@ func runInNamespace() error {
 	if err != nil {
 		return err
 	}
-	runtime.LockOSThread() // the death signal comes when the thread ends that has started the child
+	// The kernel sends the death signal when the thread that started the child
+	// exits.
+	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	cmd := exec.Command(os.Args[0], os.Args[1:]...)
 	cmd.Env = append(os.Environ(), inNamespaceEnv+"=1", "WAYPOINT_BINARY="+waypoint, envoy.BinaryEnvVar+"="+theirs)
@@ -93,8 +97,11 @@ func runInNamespace() error {
 
 type jsonObject = map[string]any
 
-// One or two of four endpoints fall silent while clients send 200 requests a second. After the first seconds fewer than one in 200 is slow through our waypoint, and fewer
-// than through Envoy. When the endpoints answer again they get requests again.
+// TestUnresponsiveEndpointsAreAvoided makes one or two of four endpoints
+// unresponsive while clients send 200 requests per second. It verifies that,
+// after the first three seconds, fewer than 0.5% of the requests through
+// gowaypoint are slow, and fewer than through Envoy. When the endpoints
+// recover, gowaypoint must use them again.
 func TestUnresponsiveEndpointsAreAvoided(t *testing.T) {
 	lab := sidebyside.Start(t, sidebyside.Options{
 		Method: http.MethodGet, Edit: func(s *sidebyside.Side, r *testmesh.Resources) { addEndpoints(r, s.Network) },
@@ -121,7 +128,7 @@ func TestUnresponsiveEndpointsAreAvoided(t *testing.T) {
 			slow := map[*sidebyside.Side]float64{}
 			lab.EachParallel(func(s *sidebyside.Side) {
 				l := newOpenLoopClients(s)
-				l.run(time.Second) // makes connections
+				l.run(time.Second) // warm up the connections
 				for i, fault := range tt.pods {
 					testutil.NoError(t, fault.begin(pods[s][i]))
 				}
@@ -154,7 +161,8 @@ func TestUnresponsiveEndpointsAreAvoided(t *testing.T) {
 	}
 }
 
-// others are the pods beside the one that the configuration has.
+// extraPodSuffixes holds the address suffixes of the pods that the test adds to
+// the one in the default configuration.
 var extraPodSuffixes = []string{".4", ".5", ".6"}
 
 func addEndpoints(r *testmesh.Resources, network string) {
@@ -162,7 +170,7 @@ func addEndpoints(r *testmesh.Resources, network string) {
 	first := locality["lb_endpoints"].([]any)[0]
 	text, err := json.Marshal(first)
 	if err != nil {
-		panic(err) // it was JSON
+		panic(err) // the value was decoded from JSON
 	}
 	for _, host := range extraPodSuffixes {
 		var o jsonObject
@@ -173,7 +181,8 @@ func addEndpoints(r *testmesh.Resources, network string) {
 	}
 }
 
-// flagged is how many endpoints the waypoint shows as silent.
+// countUnresponsive returns the number of endpoints that the waypoint's
+// /clusters endpoint flags as unresponsive.
 func countUnresponsive(t *testing.T, s *sidebyside.Side) int {
 	t.Helper()
 	text, err := s.Proxy.(interface {
@@ -183,8 +192,9 @@ func countUnresponsive(t *testing.T, s *sidebyside.Side) int {
 	return strings.Count(string(text), "health_flags::/failed_active_hc/active_hc_timeout")
 }
 
-// load is clients that send requests whatever becomes of the earlier ones. Each has an HBONE connection of its own, so that tunnels in which a request waits are
-// not all that it may have.
+// openLoopClients is a set of clients that send requests without waiting for
+// earlier responses. Each client has a separate HBONE connection, so that
+// tunnels with stalled requests do not exhaust a connection's stream limit.
 type openLoopClients [8]*http.Client
 
 func newOpenLoopClients(s *sidebyside.Side) *openLoopClients {
@@ -197,7 +207,8 @@ func newOpenLoopClients(s *sidebyside.Side) *openLoopClients {
 	return l
 }
 
-// run sends 200 requests a second for a while, and returns which part of them failed or took more than a second.
+// run sends 200 requests per second for the given duration. It returns the
+// fraction that failed or took more than a second.
 func (l *openLoopClients) run(duration time.Duration) float64 {
 	const every = 5 * time.Millisecond
 	n := int(duration / every)
@@ -210,7 +221,7 @@ func (l *openLoopClients) run(duration time.Duration) float64 {
 		wg.Go(func() {
 			start := time.Now()
 			took[i] = time.Hour
-			r, err := l[i%len(l)].Get("http://helloworld:8080/") //nolint:noctx // the client has a timeout
+			r, err := l[i%len(l)].Get("http://helloworld:8080/") // the client has a timeout
 			if err != nil {
 				return
 			}

@@ -1,4 +1,6 @@
-// Package images has what stands in the lab for other people's container images: Istio's echo server, the Gateway API's, and Istio's own waypoint.
+// Package images provides the lab's substitutes for third-party container
+// images: Istio's echo server, the Gateway API's echo server, Istio's
+// Envoy-based proxy, and Prometheus.
 package images
 
 import (
@@ -16,25 +18,26 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/lab/runner"
 )
 
-// What is built for pods that are asked, and that ask.
+// These programs are built for the pods that send and receive test requests.
 var (
 	echoServerProgram = lab.Program{Name: "echo-server", Package: "istio.io/istio/pkg/test/echo/cmd/server"}
 	echoClientProgram = lab.Program{Name: "echo-client", Package: "istio.io/istio/pkg/test/echo/cmd/client"}
 	echoBasicProgram  = lab.Program{Name: "echo-basic", Package: "sigs.k8s.io/gateway-api/conformance/echo-basic"}
 )
 
-// What is built for the proxy that Istio has itself.
+// These programs are built for Istio's Envoy-based proxy.
 var (
 	pilotAgentProgram = lab.Program{Name: "pilot-agent", Package: "istio.io/istio/pilot/cmd/pilot-agent"}
 	stockEnvoyProgram = lab.Program{Name: "stock", Package: "github.com/gowaypoint/gowaypoint/e2e/gatewayapi/stock"}
 )
 
-// Metrics is the program of [Prometheus].
+// PrometheusProgram is the program that the [Prometheus] image runs.
 var PrometheusProgram = lab.Program{
 	Name: "prometheus", Package: "github.com/gowaypoint/gowaypoint/e2e/gatewayapi/prometheus",
 }
 
-// Programs are those that [lab.Main] has to build, with or without those of [Envoy].
+// Programs returns the programs that [lab.Main] must build. If withEnvoy is
+// true, it includes the programs of the [Envoy] image.
 func Programs(withEnvoy bool) []lab.Program {
 	programs := []lab.Program{echoServerProgram, echoClientProgram, echoBasicProgram}
 	if withEnvoy {
@@ -43,7 +46,9 @@ func Programs(withEnvoy bool) []lab.Program {
 	return programs
 }
 
-// Download brings what the machine lacks, before [lab.Main]: inside, the lab reaches nobody.
+// Download fetches iptables and, if withEnvoy is true, Envoy, unless the
+// machine already has them. It must be called before [lab.Main], because the
+// lab has no external network access.
 func Download(ctx context.Context, withEnvoy bool) error {
 	err := netns.RequireIptables()
 	if withEnvoy {
@@ -53,10 +58,12 @@ func Download(ctx context.Context, withEnvoy bool) error {
 	return err
 }
 
-// EnvoyProxy is the name of the image that [Envoy] returns, for annotations.
+// EnvoyImageName is the name by which annotations refer to the image that
+// [Envoy] returns.
 const EnvoyImageName = "gowaypoint.lab/istio-proxy:test"
 
-// Echo returns Istio's echo server, with the certificates that its own image has.
+// Echo returns the image of Istio's echo server, with the same certificates as
+// the upstream image.
 func Echo(ctx context.Context) (runner.Image, error) {
 	certificates, err := IstioPath(ctx, "tests/testdata/certs/dns")
 	if err != nil {
@@ -70,14 +77,16 @@ func Echo(ctx context.Context) (runner.Image, error) {
 	}})
 }
 
-// Basic returns the Gateway API's echo server, which says 200 to everything. Its ports are variables of its environment.
+// EchoBasic returns the image of the Gateway API's echo server, which responds
+// to every request with 200. The environment variables in env set its ports.
 func EchoBasic(env ...string) (runner.Image, error) {
 	return withSharedLibraries(runner.Image{
 		Entrypoint: []string{"/echo-basic"}, Files: map[string]string{"/echo-basic": echoBasicProgram.Path()}, Env: env,
 	})
 }
 
-// Envoy returns Istio's image of a proxy: its agent, and a stock Envoy.
+// Envoy returns a substitute for Istio's proxy image that contains Istio's
+// agent and a stock Envoy.
 func Envoy(ctx context.Context) (runner.Image, error) {
 	binary, err := envoy.Binary(ctx)
 	if err != nil {
@@ -95,14 +104,16 @@ func Envoy(ctx context.Context) (runner.Image, error) {
 		}})
 }
 
-// Prometheus returns what collects metrics and is asked for them.
+// Prometheus returns the image of a minimal Prometheus server that scrapes
+// metrics and serves queries.
 func Prometheus() (runner.Image, error) {
 	return withSharedLibraries(runner.Image{
 		Entrypoint: []string{"/bin/prometheus"}, Files: map[string]string{"/bin/prometheus": PrometheusProgram.Path()},
 	})
 }
 
-// linked adds the libraries that an image's programs are linked with.
+// withSharedLibraries returns i with the shared libraries that its programs
+// need.
 func withSharedLibraries(i runner.Image) (runner.Image, error) {
 	files := maps.Clone(i.Files)
 	for path, file := range i.Files {
@@ -119,7 +130,8 @@ func withSharedLibraries(i runner.Image) (runner.Image, error) {
 	return i, nil
 }
 
-// Istio returns the path of a file or folder of Istio's module.
+// IstioPath returns the absolute path of a file or directory in Istio's Go
+// module.
 func IstioPath(ctx context.Context, path string) (string, error) {
 	out, err := exec.CommandContext(ctx, "go", "list", "-m", "-f", "{{.Dir}}", "istio.io/istio").Output()
 	if err != nil {

@@ -1,7 +1,11 @@
-// Package integration runs Istio's own integration tests for ambient mode, unchanged, against our waypoint or Envoy's in the lab.
+// Package integration runs Istio's integration tests for ambient mode,
+// unchanged, against a gowaypoint or Envoy waypoint in the lab.
 //
 //	sudo go test -tags lab -count=1 -v ./integration -args -which 'TestTrafficSplit|TestServerRouting'
 //
-// The tests are compiled from Istio's module, and told that Istio is installed. Their applications are Istio's echo servers, their ingress gateway is Envoy.
-// All are run but those that leftout.go has, with the reasons. Package table writes what came of them into docs/reference/istio-conformance.md.
+// The tests are compiled from Istio's module and configured to use the existing
+// Istio installation. Their applications are Istio's echo servers, and their
+// ingress gateway is Envoy. All tests run except those that excluded.go lists
+// with a reason. Package table writes the outcomes to
+// docs/reference/istio-conformance.md.
 package integration

@@ -2,7 +2,8 @@ package integration
 
 import "slices"
 
-// leftOut are those of Istio's tests that are not run, by the reason. All others are, new ones too.
+// excludedTests lists the Istio tests that are not run, grouped by reason. All
+// other tests run, including newly added ones.
 var excludedTests = []struct {
 	Why   string
 	Tests []string
@@ -32,10 +33,10 @@ var excludedTests = []struct {
 	{"Run separately as the [Gateway API suite](gateway-api-conformance.md)", []string{"TestGatewayConformance"}},
 }
 
-// Skipped is why a test is left out that Istio skips by itself.
+// SkippedByIstioReason is the reason shown for a test that Istio itself skips.
 const SkippedByIstioReason = "Skipped by Istio, because of a known issue or a missing cloud provider"
 
-// LeftOut returns why a test is not run; "": it is.
+// ExclusionReason returns the reason why test is not run, or "" if it is run.
 func ExclusionReason(test string) string {
 	for _, l := range excludedTests {
 		if slices.Contains(l.Tests, test) {

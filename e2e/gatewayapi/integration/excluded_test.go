@@ -7,7 +7,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/gatewayapi/images"
 )
 
-// What is left out is there: a test that has gone or has another name must not stay on the list, and its successor off it.
+// TestExcludedTestsExist verifies that Istio still has every excluded test, so
+// that the list is updated when a test is removed or renamed.
 func TestExcludedTestsExist(t *testing.T) {
 	dir, err := images.IstioPath(t.Context(), SuitePath)
 	if err != nil {

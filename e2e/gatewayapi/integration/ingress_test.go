@@ -11,8 +11,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/lab"
 )
 
-// ingress is the gateway that Istio's tests find in a mesh, by its names and labels. Its own listener is never asked; the tests
-// configure others, for the ports of the service.
+// ingressGatewayManifest defines the ingress gateway that Istio's tests look up
+// by name and labels. Its listener is never used; the tests configure other
+// listeners on the ports of the Service.
 const ingressGatewayManifest = `
 apiVersion: gateway.networking.k8s.io/v1
 kind: Gateway
@@ -34,7 +35,8 @@ spec:
   ports: [{name: http2, port: 80}, {name: https, port: 443}, {name: tcp, port: 31400}]
 `
 
-// startIngress makes the gateway. The pod's address is that of its load balancer.
+// startIngress deploys the ingress gateway and publishes its pod's IP as the
+// load balancer address.
 func startIngress(ctx context.Context, t *testing.T, l *lab.Lab) {
 	if err := l.Apply(ctx, ingressGatewayManifest); err != nil {
 		t.Fatal(err)

@@ -28,13 +28,16 @@ var (
 		"the folder that gets what became of each test; empty: the run fails if one does")
 )
 
-// envTests tells the process inside the lab where Istio's compiled tests are.
+// testBinaryEnv is the environment variable that passes the path of Istio's
+// compiled tests to the process inside the lab.
 const testBinaryEnv = "GOWAYPOINT_ISTIO_TESTS"
 
 func TestMain(m *testing.M) {
 	flag.Parse()
 	programs := append(images.Programs(true), images.PrometheusProgram)
-	if os.Getenv(testBinaryEnv) != "" || os.Geteuid() != 0 { // inside, or without root, which the lab says it needs
+	// The process is either inside the lab already, or lacks root, which the
+	// lab then reports.
+	if os.Getenv(testBinaryEnv) != "" || os.Geteuid() != 0 {
 		os.Exit(lab.Main(m, programs...))
 	}
 	dir, err := os.MkdirTemp("", "istio-tests-")
@@ -48,11 +51,12 @@ func TestMain(m *testing.M) {
 	} else {
 		fmt.Fprintln(os.Stderr, err)
 	}
-	_ = os.RemoveAll(dir) // the system cleans its temporary directory
+	_ = os.RemoveAll(dir) // best-effort cleanup
 	os.Exit(code)
 }
 
-// compile builds Istio's tests. What they need beside our own requirements goes into a copy of go.mod.
+// compileIstioTests builds Istio's test binary in dir. Its additional module
+// requirements are added to a copy of go.mod.
 func compileIstioTests(dir string) error {
 	for _, name := range []string{"go.mod", "go.sum"} {
 		text, err := os.ReadFile(filepath.Join("..", name))
@@ -64,26 +68,30 @@ func compileIstioTests(dir string) error {
 		}
 	}
 	cmd := exec.Command("go", "test", "-modfile="+filepath.Join(dir, "go.mod"), "-mod=mod", "-tags=integ", "-vet=off",
-		"-ldflags=-s -w", //nolint:noctx // go test has a limit
+		"-ldflags=-s -w", // go test enforces a timeout
 		"-c", "-o", filepath.Join(dir, "tests"), "istio.io/istio/"+SuitePath)
 	cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
 	return cmd.Run()
 }
 
-// values are the settings with which Istio's own runs install it, as far as they concern these tests.
+// installValues holds the installation values of Istio's own test runs that are
+// relevant to these tests.
 var installValues = []string{
 	"meshConfig.discoverySelectors[0].matchExpressions[0].key=istio.io/test-exclude-namespace",
 	"meshConfig.discoverySelectors[0].matchExpressions[0].operator=DoesNotExist",
 }
 
-// settings are variables of istiod's environment, for the same reason. The last one has the ingress gateway take the tests' Gateways: istiod, which made it, would
-// leave them out, unlike for one that was installed.
+// istiodEnv holds the istiod environment variables that these tests need. The
+// last one lets the ingress gateway serve the tests' Gateways. Without it,
+// istiod would ignore them, because istiod deployed this gateway rather than an
+// installer.
 var istiodEnv = []string{
 	"ENABLE_WILDCARD_HOST_SERVICE_ENTRIES_FOR_TLS=true", "PILOT_ENABLE_ALPHA_GATEWAY_API=true",
 	"PILOT_ENABLE_STRICT_GATEWAY_MERGING=false",
 }
 
-// waypoints has istiod take our image for waypoints alone: other gateways stay Envoy's.
+// waypointImageConfigMap makes istiod use the gowaypoint image only for
+// waypoints. Other gateways keep using Envoy.
 const waypointImageConfigMap = `
 apiVersion: v1
 kind: ConfigMap
@@ -127,12 +135,13 @@ func TestIstio(t *testing.T) {
 	}
 	work := t.TempDir()
 	cmd := exec.CommandContext(ctx, os.Getenv(testBinaryEnv), "-test.v", "-test.run="+*testPattern,
-		"-test.timeout=24m", //nolint:gosec // compiled above
+		"-test.timeout=24m", // the binary compiled in TestMain
 		"--istio.test.kube.config="+kubeconfig, "--istio.test.kube.deploy=false", "--istio.test.hub=gowaypoint.lab",
 		"--istio.test.tag=test",
 		"--istio.test.work_dir="+work)
 	cmd.Dir = source
-	// A program that is built with -trimpath does not know where its source is.
+	// A binary built with -trimpath cannot locate its source, so pass the path
+	// explicitly.
 	root := strings.TrimSuffix(source, SuitePath)
 	cmd.Env = append(os.Environ(), "REPO_ROOT="+root, "TARGET_OUT="+work, "LOCAL_OUT="+work)
 	var results Results
@@ -140,7 +149,7 @@ func TestIstio(t *testing.T) {
 	failed := cmd.Run()
 	outcomes := results.Outcomes()
 	if failed != nil && (*reportDir == "" || len(outcomes) == 0) {
-		pods, _ := l.Shell(ctx, "kubectl get pods -A -o wide") // what it says is all there is
+		pods, _ := l.Shell(ctx, "kubectl get pods -A -o wide") // best-effort diagnostics
 		t.Errorf("%v\n%s", failed, pods)
 	}
 	if *reportDir != "" {
@@ -150,7 +159,9 @@ func TestIstio(t *testing.T) {
 	}
 }
 
-// stand returns what stands in for the images of Istio's tests. Those that only have to be there say 200 to everything.
+// substituteImages returns the lab's substitutes for the images that Istio's
+// tests use. Images that only need to exist are replaced by a server that
+// responds to every request with 200.
 func substituteImages(ctx context.Context, t *testing.T) map[string]runner.Image {
 	made := map[string]runner.Image{}
 	add := func(name string, i runner.Image, err error) {

@@ -10,23 +10,26 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// What becomes of a test. One that has begun and not ended has failed.
+// These are the possible outcomes of a test. A test that started but did not
+// finish has failed.
 const (
 	OutcomePass = "passes"
 	OutcomeFail = "fails"
-	OutcomeSkip = "skips" // all of it, by Istio's own decision
+	OutcomeSkip = "skips" // Istio skipped the whole test
 )
 
-// Results are what a run of Istio's tests has printed about them. It is their standard output.
+// Results collects the outcomes of Istio's tests. It is an [io.Writer] for the
+// standard output of the test run.
 type Results struct {
-	outcomes    map[string]string // by name, of cases too: TestX/case
-	partialLine string            // a line that is not complete yet
+	outcomes    map[string]string // by name, including "TestX/subtest"
+	partialLine string            // the last line, until its newline arrives
 }
 
-// ends are the lines of go test -v that begin and end a test or a case of it.
+// testStatusLine matches the lines of go test -v that start or finish a test or
+// subtest.
 var testStatusLine = regexp.MustCompile(`^\s*(?:=== RUN  |--- (PASS|FAIL|SKIP):) +(\S+)`)
 
-// Write takes the next part of the output.
+// Write parses the next chunk of test output. It never returns an error.
 func (r *Results) Write(p []byte) (int, error) {
 	if r.outcomes == nil {
 		r.outcomes = map[string]string{}
@@ -43,9 +46,11 @@ func (r *Results) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// Outcomes returns what became of each test. One that passes without a case that does is one that skips: Istio leaves out what the mesh lacks.
+// Outcomes returns the outcome of each top-level test. A test that passes
+// although all of its subtests were skipped is reported as skipped, because
+// Istio skips the cases that the mesh cannot run.
 func (r *Results) Outcomes() map[string]string {
-	hasSubtests := map[string]bool{} // tests and cases that have cases
+	hasSubtests := map[string]bool{} // tests and subtests that have subtests
 	for name := range r.outcomes {
 		for at, c := range name {
 			if c == '/' {
@@ -53,7 +58,7 @@ func (r *Results) Outcomes() map[string]string {
 			}
 		}
 	}
-	hasPassingLeaf := map[string]bool{} // tests of which something passes
+	hasPassingLeaf := map[string]bool{} // top-level tests in which something passed
 	for name, outcome := range r.outcomes {
 		if test, _, _ := strings.Cut(name, "/"); outcome == OutcomePass && !hasSubtests[name] {
 			hasPassingLeaf[test] = true
@@ -72,16 +77,17 @@ func (r *Results) Outcomes() map[string]string {
 	return outcomes
 }
 
-// Write keeps a proxy's outcomes in a folder, for [Read].
+// WriteOutcomes saves the test outcomes of proxy in dir, for [ReadOutcomes].
 func WriteOutcomes(dir, proxy string, outcomes map[string]string) error {
 	text, err := yaml.Marshal(outcomes)
 	if err != nil {
 		return err
 	}
-	return os.WriteFile(outcomesPath(dir, proxy), text, 0o644) //nolint:gosec // for everybody
+	return os.WriteFile(outcomesPath(dir, proxy), text, 0o644) // the report is world-readable
 }
 
-// Read returns a proxy's outcomes.
+// ReadOutcomes returns the test outcomes of proxy that [WriteOutcomes] saved in
+// dir.
 func ReadOutcomes(dir, proxy string) (outcomes map[string]string, err error) {
 	text, err := os.ReadFile(outcomesPath(dir, proxy))
 	if err != nil {

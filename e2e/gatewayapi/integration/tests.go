@@ -10,11 +10,13 @@ import (
 	"strings"
 )
 
-// Suite is the package of Istio's module whose tests are run.
+// SuitePath is the path, within Istio's module, of the package whose tests are
+// run.
 const SuitePath = "tests/integration/ambient"
 
-// Tests returns the names of the tests in a folder, in their order. They are read from the files, since Istio's tests are behind a build tag and their
-// program begins with an installation, whatever it is asked.
+// ListTests returns the sorted names of the tests in dir. It parses the source
+// files, because Istio's tests are behind a build tag and their binary always
+// starts with an installation, even when it only lists tests.
 func ListTests(dir string) (names []string, err error) {
 	files, err := filepath.Glob(filepath.Join(dir, "*_test.go"))
 	if err != nil {

@@ -1,5 +1,6 @@
-// Command prometheus is what the lab has in the place of Prometheus: its discovery, its scraper, its database and its query language, with as much of its web
-// interface as Istio's tests ask.
+// Command prometheus is the lab's substitute for Prometheus. It uses the real
+// service discovery, scraper, database and query engine, and serves only the
+// parts of the HTTP API that Istio's tests use.
 package main
 
 import (
@@ -16,7 +17,8 @@ import (
 	client "github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/prometheus/config"
 	"github.com/prometheus/prometheus/discovery"
-	_ "github.com/prometheus/prometheus/discovery/kubernetes" // the only one that Istio's configuration names
+	// The only discovery that Istio configures.
+	_ "github.com/prometheus/prometheus/discovery/kubernetes"
 	"github.com/prometheus/prometheus/promql"
 	"github.com/prometheus/prometheus/scrape"
 	"github.com/prometheus/prometheus/tsdb"
@@ -67,11 +69,13 @@ func run(file, data, listen string) error {
 	ended := make(chan error, 3)
 	go func() { ended <- discoverer.Run() }()
 	go func() { ended <- scraper.Run(discoverer.SyncCh()) }()
-	go func() { ended <- http.ListenAndServe(listen, newAPIHandler(db)) }() //nolint:gosec // nobody is slow here
+	// Test clients need no timeouts.
+	go func() { ended <- http.ListenAndServe(listen, newAPIHandler(db)) }()
 	return <-ended
 }
 
-// answers are those of Prometheus's HTTP API.
+// newAPIHandler returns a handler for the health and query endpoints of the
+// Prometheus HTTP API.
 func newAPIHandler(db *tsdb.DB) http.Handler {
 	engine := promql.NewEngine(promql.EngineOpts{
 		MaxSamples: 50e6, Timeout: time.Minute, LookbackDelta: 5 * time.Minute,
@@ -86,12 +90,13 @@ func newAPIHandler(db *tsdb.DB) http.Handler {
 			response = map[string]any{"status": "error", "errorType": "execution", "error": err.Error()}
 			w.WriteHeader(http.StatusUnprocessableEntity)
 		}
-		_ = json.NewEncoder(w).Encode(response) // the client may have gone
+		_ = json.NewEncoder(w).Encode(response) // the client may have disconnected
 	})
 	return mux
 }
 
-// query asks for what is true now.
+// runInstantQuery evaluates the PromQL expression text at the current time and
+// returns the API response.
 func runInstantQuery(ctx context.Context, engine *promql.Engine, db *tsdb.DB, text string) (response any, err error) {
 	q, err := engine.NewInstantQuery(ctx, db, nil, text, time.Now())
 	if err != nil {
@@ -102,7 +107,7 @@ func runInstantQuery(ctx context.Context, engine *promql.Engine, db *tsdb.DB, te
 	if result.Err != nil {
 		return nil, result.Err
 	}
-	data, err := json.Marshal(result.Value) // before Close takes it back
+	data, err := json.Marshal(result.Value) // Close releases the result's memory
 	return map[string]any{
 		"status": "success", "data": map[string]any{"resultType": result.Value.Type(), "result": json.RawMessage(data)},
 	}, err

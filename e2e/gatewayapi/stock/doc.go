@@ -1,6 +1,10 @@
-// Command stock stands in for Istio's build of Envoy: Istio's agent starts it as envoy, and it starts a stock one.
+// Command stock is a substitute for Istio's build of Envoy. Istio's agent runs
+// it as envoy, and it starts a stock Envoy.
 //
-// What only Istio's build has is taken out of what the agent and istiod configure: the metrics (istio.stats), the metadata of peers and the discovery of
-// workloads that these need. The filter state factory istio.hashable_string, which is Istio's too, becomes envoy.string. Everything else reaches Envoy as
-// it was sent: listeners, routes, clusters, endpoints, secrets.
+// It removes the extensions that only Istio's build has from the configuration
+// that the agent and istiod provide: the metrics filter (istio.stats), peer
+// metadata, and the workload discovery that those depend on. It replaces
+// Istio's filter state factory istio.hashable_string with envoy.string.
+// Everything else in the listeners, routes, clusters, endpoints and secrets
+// reaches Envoy unchanged.
 package main

@@ -13,7 +13,8 @@ import (
 	"syscall"
 )
 
-// binary is where an image of the lab has the stock Envoy.
+// stockEnvoyPath is the path of the stock Envoy binary in the lab's proxy
+// image.
 const stockEnvoyPath = "/usr/local/bin/stock-envoy"
 
 func main() {
@@ -25,7 +26,8 @@ func main() {
 	os.Exit(code)
 }
 
-// run starts Envoy with the arguments that the agent gives, but for the bootstrap, and returns its exit code.
+// run starts Envoy with the agent's arguments and a rewritten bootstrap, and
+// returns Envoy's exit code.
 func run(args []string) (int, error) {
 	at := slices.Index(args, "-c") + 1
 	if at == 0 || at == len(args) {
@@ -49,9 +51,10 @@ func run(args []string) (int, error) {
 	args = slices.Clone(args)
 	args[at] = file
 
-	// The kernel sends the death signal when the thread that started Envoy ends, so this one has to stay.
+	// The kernel sends the death signal when the thread that started Envoy
+	// exits, so keep this thread alive.
 	runtime.LockOSThread()
-	cmd := exec.Command(stockEnvoyPath, args...) //nolint:gosec,noctx // Istio's agent ends it
+	cmd := exec.Command(stockEnvoyPath, args...) // Istio's agent stops the process
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := cmd.Start(); err != nil {
@@ -61,7 +64,7 @@ func run(args []string) (int, error) {
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT)
 	go func() {
 		for s := range signals {
-			_ = cmd.Process.Signal(s) // it may have ended
+			_ = cmd.Process.Signal(s) // the process may have exited
 		}
 	}()
 	err = cmd.Wait()
@@ -72,10 +75,13 @@ func run(args []string) (int, error) {
 	return 0, err
 }
 
-// suffix of our own socket, beside the one where the agent serves istiod's configuration.
+// relaySocketSuffix is appended to the path of the agent's xDS socket to form
+// the path of the relay's socket.
 const relaySocketSuffix = ".stock"
 
-// rewrite takes Istio's extension out of a bootstrap, has the configuration come from our socket, and returns the agent's.
+// rewriteBootstrap removes Istio's extensions from the bootstrap in text and
+// points its xDS connection at the relay's socket. It returns the path of the
+// agent's socket and the new bootstrap.
 func rewriteBootstrap(text []byte) (agentSocket string, bootstrap []byte, err error) {
 	var b map[string]any
 	if err := json.Unmarshal(text, &b); err != nil {
@@ -101,7 +107,7 @@ func rewriteBootstrap(text []byte) (agentSocket string, bootstrap []byte, err er
 	return agentSocket, bootstrap, err
 }
 
-// walk calls f for each object in a JSON value.
+// walkJSONObjects calls f for each object in a decoded JSON value.
 func walkJSONObjects(value any, f func(map[string]any)) {
 	switch value := value.(type) {
 	case map[string]any:

@@ -11,7 +11,9 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 )
 
-// relay serves on one socket what another one has, without what only Istio's Envoy knows. It goes on until the process ends.
+// startXDSRelay listens on the Unix socket named socket and relays xDS from the
+// socket named from, with the Istio-only extensions removed. The relay runs
+// until the process exits.
 func startXDSRelay(socket, from string) error {
 	conn, err := grpc.NewClient("unix:"+from, grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)))
@@ -21,7 +23,7 @@ func startXDSRelay(socket, from string) error {
 	if err := os.RemoveAll(socket); err != nil {
 		return err
 	}
-	listener, err := net.Listen("unix", socket) //nolint:noctx // it does not wait
+	listener, err := net.Listen("unix", socket) // Listen does not block
 	if err != nil {
 		return err
 	}
@@ -35,7 +37,8 @@ func startXDSRelay(socket, from string) error {
 	return nil
 }
 
-// ads speaks the incremental protocol alone, which is what the agent asks for.
+// adsRelay is an ADS server that forwards streams to the agent. It supports
+// only delta xDS, which the agent's bootstrap uses.
 type adsRelay struct {
 	discoveryv3.UnimplementedAggregatedDiscoveryServiceServer
 	client discoveryv3.AggregatedDiscoveryServiceClient
@@ -52,7 +55,7 @@ func (a adsRelay) DeltaAggregatedResources(
 		for {
 			request, err := envoy.Recv()
 			if err != nil || istiod.Send(request) != nil {
-				_ = istiod.CloseSend() // its answers end, and with them the stream below
+				_ = istiod.CloseSend() // this also ends the receive loop below
 				return
 			}
 		}

@@ -13,7 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
-// What istiod sends a waypoint keeps everything but what only Istio's Envoy has.
+// TestStripIstioExtensions verifies that the listeners that istiod sends to a
+// waypoint lose only their Istio-specific extensions.
 func TestStripIstioExtensions(t *testing.T) {
 	r, err := testmesh.Config{
 		Listen: netip.MustParseAddr("10.0.0.3"), VIP: netip.MustParseAddr("10.96.0.1"),

@@ -8,15 +8,18 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/anypb"
 
-	_ "istio.io/istio/pkg/config/xds" // all of Envoy's types, so that what is packed can be looked into
+	_ "istio.io/istio/pkg/config/xds" // register Envoy's types to unpack Any values
 )
 
-// plain takes out of a message, and of all that is packed in it, the filters that only Istio's Envoy has.
+// stripIstioExtensions removes the filters that only Istio's Envoy has from m
+// and from all messages nested or packed in it.
 func stripIstioExtensions(m protoreflect.Message) error {
 	if packed, ok := m.Interface().(*anypb.Any); ok {
 		return stripAny(packed)
 	}
-	var fields []protoreflect.FieldDescriptor // what is set; it must not change while it is gone through
+	// Collect the populated fields first, because m must not change during
+	// Range.
+	var fields []protoreflect.FieldDescriptor
 	m.Range(func(f protoreflect.FieldDescriptor, _ protoreflect.Value) bool {
 		fields = append(fields, f)
 		return true
@@ -40,7 +43,7 @@ func stripField(m protoreflect.Message, f protoreflect.FieldDescriptor) error {
 			return err == nil
 		})
 		return err
-	case f.IsMap() || f.Message() == nil: // numbers and texts
+	case f.IsMap() || f.Message() == nil: // scalar values
 	case f.IsList():
 		list, kept := m.Mutable(f).List(), 0
 		for i := range list.Len() {
@@ -61,11 +64,12 @@ func stripField(m protoreflect.Message, f protoreflect.FieldDescriptor) error {
 	return nil
 }
 
-// unpacked does the same with what an Any holds. What has no type here is left as it is.
+// stripAny applies stripIstioExtensions to the message in packed. It leaves a
+// message of an unregistered type unchanged.
 func stripAny(packed *anypb.Any) error {
 	inner, err := packed.UnmarshalNew()
 	if err != nil {
-		return nil //nolint:nilerr // Envoy says whether it knows it
+		return nil //nolint:nilerr // leave unknown types for Envoy to validate
 	}
 	if err := stripIstioExtensions(inner.ProtoReflect()); err != nil {
 		return err
@@ -74,7 +78,8 @@ func stripAny(packed *anypb.Any) error {
 	return err
 }
 
-// istioOnly tells whether an element of a list is a filter that a stock Envoy lacks.
+// isIstioOnlyFilter reports whether the list element m is a filter that stock
+// Envoy does not have.
 func isIstioOnlyFilter(m protoreflect.Message) bool {
 	f := m.Descriptor().Fields().ByName("typed_config")
 	if f == nil || !m.Has(f) {

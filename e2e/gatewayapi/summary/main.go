@@ -1,4 +1,6 @@
-// Command summary makes docs/reference/gateway-api-conformance.md of the reports that the official conformance suite wrote for our waypoint and for Envoy's.
+// Command summary generates docs/reference/gateway-api-conformance.md from the
+// reports that the official conformance suite wrote for gowaypoint and for
+// Envoy.
 //
 //	go run ./summary -out ../../docs/reference/gateway-api-conformance.md reports
 package main
@@ -32,7 +34,8 @@ func main() {
 	}
 }
 
-// results are a proxy's: the suite's report, and what became of each test.
+// proxyResults holds one proxy's conformance report and the outcome of each
+// test.
 type proxyResults struct {
 	confv1.ConformanceReport
 	outcomes map[string]string
@@ -48,7 +51,7 @@ func run(out, dir string) error {
 		"envoy-tests": &envoy.outcomes,
 	} {
 		file := filepath.Join(dir, name+".yaml")
-		text, err := os.ReadFile(file) //nolint:gosec // the user's
+		text, err := os.ReadFile(file) // the user chooses the path
 		if err != nil {
 			return err
 		}
@@ -60,10 +63,10 @@ func run(out, dir string) error {
 	if err != nil {
 		return err
 	}
-	return os.WriteFile(out, []byte(text), 0o644) //nolint:gosec // a page of the documentation
+	return os.WriteFile(out, []byte(text), 0o644) // documentation is world-readable
 }
 
-// write fills in the page.
+// renderPage executes the page template with the results of both proxies.
 func renderPage(ours, envoy *proxyResults) (string, error) {
 	t, err := template.New("page").Parse(pageTemplate)
 	if err != nil {
@@ -78,7 +81,8 @@ func renderPage(ours, envoy *proxyResults) (string, error) {
 	return b.String(), err
 }
 
-// profiles are the rows of the first table: a profile, and how many tests each proxy passes.
+// profileRows returns one table row per conformance profile, with the number of
+// tests that each proxy passes.
 func profileRows(ours, envoy *proxyResults) (rows []string) {
 	for _, p := range ours.ProfileReports {
 		row := p.Name
@@ -105,7 +109,8 @@ func formatPassCount(s *confv1.Status) string {
 	return fmt.Sprintf("%d of %d", s.Passed, s.Passed+s.Failed+s.Skipped)
 }
 
-// rows are those of the second table: a test, what it is about, and what becomes of it with each proxy.
+// testRows returns one table row per test, with its description and its outcome
+// for each proxy.
 func testRows(ours, envoy *proxyResults) (rows []string) {
 	for _, t := range meshtests.MeshConformanceTests {
 		if outcome, ok := ours.outcomes[t.ShortName]; ok {
@@ -119,7 +124,7 @@ func testRows(ours, envoy *proxyResults) (rows []string) {
 	return rows
 }
 
-// shared are the tests that both proxies fail.
+// sharedFailures returns the sorted names of the tests that both proxies fail.
 func sharedFailures(ours, envoy *proxyResults) (tests []string) {
 	for test, outcome := range ours.outcomes {
 		if outcome == "fails" && envoy.outcomes[test] == "fails" {
@@ -130,7 +135,8 @@ func sharedFailures(ours, envoy *proxyResults) (tests []string) {
 	return tests
 }
 
-// unsupported are the features that Istio does not claim for ambient mode.
+// unsupportedFeatures returns the features that Istio does not claim for
+// ambient mode.
 func unsupportedFeatures(r *proxyResults) (names []string) {
 	for _, p := range r.ProfileReports {
 		if p.Extended != nil {

@@ -17,40 +17,48 @@ import (
 	"time"
 )
 
-// Config says how to run an Envoy.
+// Config specifies how to run Envoy.
 type Config struct {
-	// Bootstrap is the bootstrap as JSON. Without "admin" in it, the admin port is one of 127.0.0.1 that is free.
+	// Bootstrap is the bootstrap configuration in JSON. If it has no "admin"
+	// field, the admin server listens on a free port of 127.0.0.1.
 	Bootstrap []byte
-	// Runtime has values of Envoy's layer of runtime settings; nil: none.
+	// Runtime holds the values of a static Envoy runtime layer. It may be nil.
 	Runtime map[string]any
-	// Binary to run; "": what [Binary] returns.
+	// Binary is the path of the Envoy binary. The default is the result of the
+	// function [Binary].
 	Binary string
-	// Concurrency is the number of workers; 0: 1, so that what is measured is one core's work.
+	// Concurrency is the number of worker threads. The default is 1, so that
+	// benchmarks measure the work of one core.
 	Concurrency int
-	// LogLevel; "": "warning".
+	// LogLevel is Envoy's log level. The default is "warning".
 	LogLevel string
-	// ComponentLogLevel has other levels for some loggers, such as "misc:error"; "": none.
+	// ComponentLogLevel optionally overrides the level of individual loggers,
+	// as in "misc:error".
 	ComponentLogLevel string
-	// Dir is where the bootstrap and the log are written; "": a temporary directory that Stop removes.
+	// Dir is the directory for the bootstrap file and the log. The default is a
+	// temporary directory, which [Process.Stop] removes.
 	Dir string
-	// Run starts the command; nil: (*exec.Cmd).Start. It is the place to choose processors.
+	// StartCommand starts the Envoy command. Set it to pin the process to
+	// specific CPUs. The default is (*exec.Cmd).Start.
 	StartCommand func(*exec.Cmd) error
-	// ReadyTimeout is how long Envoy may take until it is ready; 0: 60 s, which 10,000 clusters need on a slow machine.
+	// ReadyTimeout is the maximum time for Envoy to become ready. The default
+	// is 60 seconds, which 10,000 clusters need on a slow machine.
 	ReadyTimeout time.Duration
 }
 
-// Process is a running Envoy. Its methods may be called from any goroutine.
+// A Process is a running Envoy. It is safe for concurrent use.
 type Process struct {
 	cmd       *exec.Cmd
 	dir       string
 	ownsDir   bool
 	adminAddr string
-	exited    chan struct{} // closed when the process has ended
-	waitErr   error         // of Wait; read it after exited
+	exited    chan struct{} // closed when the process exits
+	waitErr   error         // valid after exited is closed
 }
 
-// Start runs an Envoy and returns when it is ready: its clusters and listeners are in force. The error of one that ends before
-// holds the end of its log.
+// Start runs Envoy and returns when its clusters and listeners are active. If
+// Envoy exits or does not become ready in time, the error includes the end of
+// its log.
 func Start(ctx context.Context, c Config) (*Process, error) {
 	if c.Binary == "" {
 		var err error
@@ -93,16 +101,16 @@ func (p *Process) start(c Config) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = log.Close() }() // the child has its own
+	defer func() { _ = log.Close() }() // the child has a copy of the descriptor
 	p.cmd = exec.Command(c.Binary, "-c", config,
-		"--disable-hot-restart", //nolint:gosec,noctx // it outlives ctx; Stop ends it
+		"--disable-hot-restart", // outlives ctx and is ended by Stop
 		"--concurrency", strconv.Itoa(orDefault(c.Concurrency, 1)), "--log-level", orDefault(c.LogLevel, "warning"),
 		"--admin-address-path", p.adminFile())
 	if c.ComponentLogLevel != "" {
 		p.cmd.Args = append(p.cmd.Args, "--component-log-level", c.ComponentLogLevel)
 	}
 	p.cmd.Stdout, p.cmd.Stderr = log, log
-	// An Envoy does not outlive a test that was killed.
+	// Kill Envoy if the test process is killed.
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	run := c.StartCommand
 	if run == nil {
@@ -118,7 +126,8 @@ func (p *Process) start(c Config) error {
 	return nil
 }
 
-// complete adds an admin port to a bootstrap that has none, and the runtime settings.
+// completeBootstrap returns c.Bootstrap with the runtime values added, and with
+// an admin server if it has none.
 func completeBootstrap(c Config) ([]byte, error) {
 	var b map[string]any
 	if err := json.Unmarshal(c.Bootstrap, &b); err != nil {
@@ -160,7 +169,8 @@ func exitError(err error) error {
 	return err
 }
 
-// Admin asks the admin port, e.g. GET /stats, and returns the body of a 200.
+// Admin sends a request, such as GET /stats, to the admin server and returns
+// the response body. A status other than 200 is an error.
 func (p *Process) Admin(ctx context.Context, method, path string) ([]byte, error) {
 	req, err := http.NewRequestWithContext(ctx, method, "http://"+p.adminAddr+path, nil)
 	if err != nil {
@@ -171,7 +181,7 @@ func (p *Process) Admin(ctx context.Context, method, path string) ([]byte, error
 		return nil, err
 	}
 	body, err := io.ReadAll(resp.Body)
-	_ = resp.Body.Close() // read to its end
+	_ = resp.Body.Close() // the body has been read
 	if err != nil {
 		return nil, err
 	}
@@ -181,7 +191,8 @@ func (p *Process) Admin(ctx context.Context, method, path string) ([]byte, error
 	return body, nil
 }
 
-// ListenerAddress returns where a listener is bound, for one with port 0.
+// ListenerAddress returns the address that the named listener is bound to. It
+// is useful for a listener configured with port 0.
 func (p *Process) ListenerAddress(ctx context.Context, name string) (string, error) {
 	body, err := p.Admin(ctx, "GET", "/listeners?format=json")
 	if err != nil {
@@ -209,16 +220,17 @@ func (p *Process) ListenerAddress(ctx context.Context, name string) (string, err
 	return "", fmt.Errorf("envoy has no listener %q", name)
 }
 
-// AdminAddress is the admin port's host:port.
+// AdminAddress returns the host:port of the admin server.
 func (p *Process) AdminAddress() string { return p.adminAddr }
 
-// PID of the process.
+// PID returns Envoy's process ID.
 func (p *Process) PID() int { return p.cmd.Process.Pid }
 
-// Exited is closed when the process has ended, by whomever.
+// Exited returns a channel that is closed when the process exits for any
+// reason.
 func (p *Process) Exited() <-chan struct{} { return p.exited }
 
-// Log is what Envoy has written so far.
+// Log returns the output that Envoy has written so far.
 func (p *Process) Log() string {
 	text, err := os.ReadFile(p.logFile())
 	if err != nil {
@@ -227,15 +239,15 @@ func (p *Process) Log() string {
 	return string(text)
 }
 
-// Stop ends Envoy: SIGTERM, and SIGKILL if that takes longer than 5 s. It returns an error if Envoy had ended before, which
-// it never does of itself.
+// Stop sends Envoy SIGTERM, and SIGKILL if it has not exited after 5 seconds.
+// It returns an error if Envoy had already exited, which indicates a failure.
 func (p *Process) Stop() error {
 	var err error
 	select {
 	case <-p.exited:
 		err = fmt.Errorf("envoy had ended: %w\n%s", exitError(p.waitErr), p.logTail(4096))
 	default:
-		_ = p.cmd.Process.Signal(syscall.SIGTERM) // fails if it has just ended
+		_ = p.cmd.Process.Signal(syscall.SIGTERM) // fails if Envoy has just exited
 		select {
 		case <-p.exited:
 		case <-time.After(5 * time.Second):
@@ -246,21 +258,22 @@ func (p *Process) Stop() error {
 }
 
 func (p *Process) kill() {
-	_ = p.cmd.Process.Kill() // fails if it has ended
+	_ = p.cmd.Process.Kill() // fails if Envoy has exited
 	<-p.exited
 	p.removeDir()
 }
 
 func (p *Process) removeDir() {
 	if p.ownsDir {
-		_ = os.RemoveAll(p.dir) // the system cleans its temporary directory
+		_ = os.RemoveAll(p.dir) // the OS cleans up if this fails
 	}
 }
 
 func (p *Process) logFile() string   { return filepath.Join(p.dir, "envoy.log") }
 func (p *Process) adminFile() string { return filepath.Join(p.dir, "admin-address") }
 
-// logTail is the last n bytes of the log. Of a long line, such as a refused configuration, it has the beginning and the end.
+// logTail returns about the last n bytes of the log. It omits the middle of
+// long lines, such as those that quote a rejected configuration.
 func (p *Process) logTail(n int) string {
 	lines := strings.SplitAfter(p.Log(), "\n")
 	for i, line := range lines {

@@ -1,14 +1,26 @@
-// Package peer is a ztunnel as a waypoint meets it on the wire: the client's, which opens tunnels ([Client], [Pool]), and the pod's, which takes them
-// ([Server]). It is for tests of what one connection does to another, where a kinder stand-in hides what a real ztunnel shows:
+// Package hbonepeer simulates ztunnel's end of an HBONE connection. It acts as
+// the client's ztunnel, which opens tunnels ([NewClientConn], [Pool]), or as
+// the destination's ztunnel, which accepts them ([NewServerConn]).
 //
-//   - Credit is given for what has been read only, to a stream as well as to the connection, and only when it is half of what may still be sent:
-//     after a third of the window, if nothing is unread (Rust's h2). A tunnel with small answers has none for thousands of them.
-//   - Windows are 4 MiB for a stream and 16 MiB for the connection, frames have up to 1 MiB.
-//   - A PING comes every ten seconds. In between there may be nothing that makes the other side look at what it has.
-//   - The end of a stream is an empty DATA frame, behind the last bytes in the same record if it can be.
-//   - A connection has up to 100 tunnels; whoever wants more opens another. Nothing is tried again.
+// The package is for testing how connections affect each other. It reproduces
+// these behaviors of a real ztunnel, which a more lenient HTTP/2 implementation
+// would hide:
+//   - Flow control credit is returned only for data that has been read, for
+//     streams and for the connection. As in Rust's h2, it is returned only when
+//     it reaches half of the remaining window, which is after a third of the
+//     window if no data is unread. A tunnel can therefore carry thousands of
+//     small responses without a WINDOW_UPDATE.
+//   - The window is 4 MiB per stream and 16 MiB per connection, and frames can
+//     be up to 1 MiB.
+//   - A PING is sent every ten seconds. In between, there may be no frame that
+//     wakes up the other side.
+//   - A stream ends with an empty DATA frame, which is sent in the same TLS
+//     record as the last data if possible.
+//   - A connection carries up to 100 tunnels, and further tunnels need another
+//     connection. Nothing is retried.
 //
-// A waypoint that sends more than it may ends the connection with an error, which [Conn.Err] tells.
+// If the waypoint exceeds a flow control window, the connection is closed with
+// an error that [Conn.Err] returns.
 package hbonepeer
 
 import (
@@ -26,7 +38,7 @@ import (
 	"golang.org/x/net/http2/hpack"
 )
 
-// What a ztunnel sets (observed).
+// These settings were observed from a real ztunnel.
 const (
 	StreamWindow = 4 << 20
 	ConnWindow   = 16 << 20
@@ -36,45 +48,48 @@ const (
 	pingInterval = 10 * time.Second
 	pingTimeout  = 20 * time.Second
 
-	defaultWindow = 1<<16 - 1 // of every connection (RFC 9113, 6.9.2)
-	outputLimit   = 256 << 10 // bytes that wait for the transport before a writer does
+	defaultWindow = 1<<16 - 1 // initial HTTP/2 window (RFC 9113, 6.9.2)
+	outputLimit   = 256 << 10 // buffered bytes at which Write blocks
 )
 
-// Conn is an HBONE connection.
+// A Conn is an HBONE connection.
 type Conn struct {
-	// Busy is how long the heads of new tunnels wait until they are sent, as on a node that has more to do; PINGs are answered meanwhile, as Rust's h2
-	// does. Who takes such an answer for a sign that nothing is on its way is found out. It is to be set before the first tunnel.
+	// HeadersDelay delays the HEADERS frames of new tunnels, as on a busy node.
+	// PINGs are still acknowledged in the meantime, as in Rust's h2. This
+	// exposes a proxy that treats a PING acknowledgment as proof that no new
+	// stream is in flight. Set HeadersDelay before opening the first tunnel.
 	HeadersDelay time.Duration
 
 	netConn      net.Conn
 	framer       *http2.Framer
-	handler      func(*Stream, string) // of a pod; nil: a client's
+	handler      func(*Stream, string) // nil on a client connection
 	hpackEncoder *hpack.Encoder
 	headerBlock  bytes.Buffer
 	done         chan struct{}
 
 	mu                sync.Mutex
-	changed           sync.Cond // the output, or the sending windows
+	changed           sync.Cond // signals changes to outBuf or send windows
 	outBuf            []byte
-	delayedHeaders    []byte // see Busy
+	delayedHeaders    []byte // see HeadersDelay
 	streams           map[uint32]*Stream
 	nextStreamID      uint32
 	goAwayReceived    bool
 	err               error
 	recvWindow        receiveWindow
-	sendWindow        int64 // for what is sent
-	initialSendWindow int64 // … on a new stream
-	peerMaxFrameSize  int   // the longest that the other side takes
+	sendWindow        int64 // connection-level flow control
+	initialSendWindow int64 // send window of a new stream
+	peerMaxFrameSize  int
 	pingSentAt        time.Time
 }
 
-// credit is what the other side may send.
+// A receiveWindow tracks the flow control window for incoming data.
 type receiveWindow struct {
-	available int64 // … still
-	consumed  int64 // of what it has sent, what has been read and not been given back
+	available int64 // bytes that the peer may still send
+	consumed  int64 // bytes read but not yet credited
 }
 
-// give returns the credit that is due when n more bytes have been read.
+// consume records that n more bytes have been read. It returns the increment to
+// send in a WINDOW_UPDATE, or 0 if none is due yet.
 func (c *receiveWindow) consume(n int64) uint32 {
 	if c.consumed += n; c.consumed == 0 || c.consumed < c.available/2 {
 		return 0
@@ -82,10 +97,11 @@ func (c *receiveWindow) consume(n int64) uint32 {
 	n = c.consumed
 	c.available += n
 	c.consumed = 0
-	return uint32(n) //nolint:gosec // at most a window
+	return uint32(n) // at most the window size
 }
 
-// Client makes the client's end of a connection whose TLS handshake is done.
+// NewClientConn starts the client end of an HBONE connection on nc, whose TLS
+// handshake must be complete.
 func NewClientConn(nc net.Conn) (*Conn, error) {
 	c := newConn(nc)
 	c.nextStreamID = 1
@@ -94,7 +110,9 @@ func NewClientConn(nc net.Conn) (*Conn, error) {
 		http2.Setting{ID: http2.SettingMaxHeaderListSize, Val: 16 << 10})
 }
 
-// Server makes the pod's end. handler gets each tunnel with the authority of its CONNECT, and has to call [Stream.Answer].
+// NewServerConn starts the destination end of an HBONE connection on nc. It
+// calls handler for each tunnel with the authority of the CONNECT request. The
+// handler must call [Stream.Respond].
 func NewServerConn(nc net.Conn, handler func(*Stream, string)) (*Conn, error) {
 	c := newConn(nc)
 	c.handler = handler
@@ -134,7 +152,8 @@ func (c *Conn) start(more ...http2.Setting) error {
 	return err
 }
 
-// output is where the framer puts frames. Whoever writes holds mu.
+// A frameWriter appends the framer's output to a connection's output buffer.
+// The caller must hold the connection's mu.
 type frameWriter struct{ c *Conn }
 
 func (o frameWriter) Write(p []byte) (int, error) {
@@ -143,7 +162,8 @@ func (o frameWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// write sends what has gathered, in one piece.
+// writeLoop sends the output buffer to the network, with a single write for all
+// buffered frames, until the connection is closed.
 func (c *Conn) writeLoop() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -153,7 +173,7 @@ func (c *Conn) writeLoop() {
 			c.changed.Wait()
 		}
 		c.mu.Unlock()
-		runtime.Gosched() // what comes at the same time goes out in the same record
+		runtime.Gosched() // let concurrent frames share a TLS record
 		c.mu.Lock()
 		if c.err != nil {
 			return
@@ -172,7 +192,8 @@ func (c *Conn) writeLoop() {
 	}
 }
 
-// ping asks for a sign of life, as long as the connection lasts.
+// pingLoop sends periodic PING frames until the connection is closed. It closes
+// the connection if a PING is not acknowledged in time.
 func (c *Conn) pingLoop() {
 	t := time.NewTicker(pingInterval)
 	defer t.Stop()
@@ -186,7 +207,7 @@ func (c *Conn) pingLoop() {
 		switch {
 		case c.pingSentAt.IsZero():
 			c.pingSentAt = time.Now()
-			_ = c.framer.WritePing(false, [8]byte{}) // into memory
+			_ = c.framer.WritePing(false, [8]byte{}) // writes to a buffer and cannot fail
 		case time.Since(c.pingSentAt) > pingTimeout:
 			c.closeWithErrorLocked(errors.New("peer: no answer to PING"))
 		}
@@ -194,20 +215,21 @@ func (c *Conn) pingLoop() {
 	}
 }
 
-// end fails what is left.
+// closeWithError closes the connection and fails its open streams with err.
 func (c *Conn) closeWithError(err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.closeWithErrorLocked(err)
 }
 
-// fail ends the connection, once. Callers hold mu.
+// closeWithErrorLocked closes the connection and fails its open streams with
+// err. Only the first call has an effect. The caller must hold c.mu.
 func (c *Conn) closeWithErrorLocked(err error) {
 	if c.err != nil {
 		return
 	}
 	c.err = err
-	_ = c.netConn.Close() // the error says why
+	_ = c.netConn.Close() // err is the error to report
 	for _, s := range c.streams {
 		s.abortLocked(err)
 	}
@@ -216,16 +238,17 @@ func (c *Conn) closeWithErrorLocked(err error) {
 
 var errClosed = errors.New("peer: closed")
 
-// ErrWindow is what a connection ends with whose other side has sent more than it may.
+// ErrFlowControl is the error of a connection whose peer exceeded a flow
+// control window.
 var ErrFlowControl = errors.New("peer: more has come than the window allows")
 
-// Close ends the connection with its tunnels.
+// Close closes the connection and all of its tunnels.
 func (c *Conn) Close() {
 	c.closeWithError(errClosed)
 	<-c.done
 }
 
-// Done is closed when the connection has ended.
+// Done returns a channel that is closed when the connection has closed.
 func (c *Conn) Done() <-chan struct{} { return c.done }
 
 func (c *Conn) isClosed() bool {
@@ -237,14 +260,15 @@ func (c *Conn) isClosed() bool {
 	}
 }
 
-// Away tells whether a GOAWAY has come.
+// GoAwayReceived reports whether the peer has sent a GOAWAY frame.
 func (c *Conn) GoAwayReceived() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.goAwayReceived
 }
 
-// Err is why the connection has ended; nil while it lasts, and after Close.
+// Err returns the error that terminated the connection. It returns nil while
+// the connection is open, and if it was closed by [Conn.Close].
 func (c *Conn) Err() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -254,7 +278,7 @@ func (c *Conn) Err() error {
 	return c.err
 }
 
-// read handles what comes.
+// readLoop reads and handles frames until an error occurs.
 func (c *Conn) readLoop() error {
 	for {
 		f, err := c.framer.ReadFrame()
@@ -337,7 +361,7 @@ func (c *Conn) handleHeaders(f *http2.MetaHeadersFrame, s *Stream) error {
 		go c.handler(s, f.PseudoValue("authority"))
 	}
 	if s == nil {
-		return nil // it has been reset
+		return nil // the stream has been reset
 	}
 	if status := f.PseudoValue("status"); status != "" && status[0] != '1' {
 		s.status, s.responseHeaders = status, f.RegularFields()
@@ -365,13 +389,15 @@ func (c *Conn) handleData(f *http2.DataFrame, s *Stream) error {
 		s.markRemoteClosed()
 	}
 	s.ready.Broadcast()
-	return c.returnCredit(s, n-int64(len(data))) // nobody reads padding
+	return c.returnCredit(s, n-int64(len(data))) // padding counts as read
 }
 
-// took gives credit for n bytes that have been read. Callers hold mu.
+// returnCredit records that n bytes have been read, and sends the WINDOW_UPDATE
+// frames that are due for the connection and for s. s may be nil. The caller
+// must hold c.mu.
 func (c *Conn) returnCredit(s *Stream, n int64) error {
 	if n == 0 || c.err != nil {
-		return nil //nolint:nilerr // a connection that has ended needs no credit
+		return nil //nolint:nilerr // a closed connection needs no credit
 	}
 	if k := c.recvWindow.consume(n); k > 0 {
 		if err := c.framer.WriteWindowUpdate(0, k); err != nil {

@@ -12,7 +12,8 @@ import (
 	"golang.org/x/net/http2"
 )
 
-// pair is a client and a pod that speak to each other.
+// connectPair returns a client connection to a server that accepts each tunnel
+// and passes it to handler.
 func connectPair(t *testing.T, handler func(*Stream, string)) *Conn {
 	t.Helper()
 	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
@@ -24,7 +25,7 @@ func connectPair(t *testing.T, handler func(*Stream, string)) *Conn {
 		defer close(served)
 		nc, err := l.Accept()
 		if err != nil {
-			return // the client says so, too
+			return // the client reports the failure
 		}
 		accept := func(s *Stream, authority string) {
 			if s.Respond(http.StatusOK) == nil {
@@ -44,7 +45,7 @@ func connectPair(t *testing.T, handler func(*Stream, string)) *Conn {
 		t.Fatal(err)
 	}
 	server := <-served
-	_ = l.Close() // for one connection
+	_ = l.Close() // only one connection is needed
 	t.Cleanup(func() {
 		c.Close()
 		server.Close()
@@ -59,11 +60,12 @@ func echoHandler(s *Stream, authority string) {
 	if _, err := io.WriteString(s, authority); err != nil {
 		return
 	}
-	_, _ = io.Copy(s, struct{ io.Reader }{s}) // what is missing the client sees
+	_, _ = io.Copy(s, struct{ io.Reader }{s}) // the client detects missing data
 	_ = s.CloseWrite()
 }
 
-// More than all windows comes back whole, with its end, through many tunnels at once.
+// TestEchoBeyondWindowSize verifies that concurrent tunnels each echo more data
+// than any flow control window holds, and then close normally.
 func TestEchoBeyondWindowSize(t *testing.T) {
 	c := connectPair(t, echoHandler)
 	const size, tunnels = 20 << 20, 3
@@ -93,7 +95,8 @@ func TestEchoBeyondWindowSize(t *testing.T) {
 	}
 }
 
-// What is read of a stream is credited when it is a third of the window, and not before.
+// TestCreditReturnedAfterThirdOfWindow verifies that credit is returned when a
+// third of the window has been read, and not earlier.
 func TestCreditReturnedAfterThirdOfWindow(t *testing.T) {
 	c := receiveWindow{available: StreamWindow}
 	for sent := 0; ; sent += 1000 {
@@ -110,7 +113,9 @@ func TestCreditReturnedAfterThirdOfWindow(t *testing.T) {
 	}
 }
 
-// A tunnel that nobody reads uses up its window, and no more; to reset it gives the connection's back.
+// TestResetReleasesUnreadData verifies that an unread tunnel receives exactly
+// its window, and that resetting the tunnel returns those bytes to the
+// connection's window.
 func TestResetReleasesUnreadData(t *testing.T) {
 	c := connectPair(t, func(s *Stream, _ string) { _, _ = s.Write(make([]byte, 2*StreamWindow)) })
 	s, err := c.Connect("10.0.0.1:80")
@@ -141,10 +146,12 @@ func TestResetReleasesUnreadData(t *testing.T) {
 	}
 }
 
-// What has come before a reset is read before it is told, as a proxy does that answers and closes at once.
+// TestReadBeforeReset verifies that Read returns the data received before a
+// reset, and only then the reset error. This matters when a proxy responds and
+// closes immediately.
 func TestReadBeforeReset(t *testing.T) {
 	c := connectPair(t, func(s *Stream, _ string) {
-		_, _ = s.Write([]byte("answer")) // what is missing the client sees
+		_, _ = s.Write([]byte("answer")) // the client detects missing data
 		s.Reset(http2.ErrCodeNo)
 	})
 	s, err := c.Connect("10.0.0.1:80")

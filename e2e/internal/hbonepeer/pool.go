@@ -6,16 +6,18 @@ import (
 	"sync"
 )
 
-// Pool opens the tunnels of one client to one waypoint, on as few connections as they fit on. Its methods may be called from any goroutine.
+// A Pool opens tunnels from one client to one waypoint, using as few
+// connections as possible. It is safe for concurrent use.
 type Pool struct {
-	// Dial makes a connection whose TLS handshake is done.
+	// Dial returns a new connection whose TLS handshake is complete.
 	Dial func() (net.Conn, error)
 
 	mu    sync.Mutex
 	conns []*Conn
 }
 
-// Connect opens a tunnel on a connection that takes one more, or else on a new one, and waits for its answer; see [Conn.Connect].
+// Connect opens a tunnel and waits for the response, like [Conn.Connect]. It
+// uses an existing connection that has capacity, or else dials a new one.
 func (p *Pool) Connect(authority string, fields ...[2]string) (*Stream, error) {
 	s, err := p.open(authority, fields)
 	if err == nil {
@@ -47,7 +49,8 @@ func (p *Pool) open(authority string, fields [][2]string) (*Stream, error) {
 	return c.Open(authority, fields...)
 }
 
-// Close ends all connections. The next tunnel opens another one.
+// Close closes all connections in the pool. A later call to [Pool.Connect]
+// dials a new connection.
 func (p *Pool) Close() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

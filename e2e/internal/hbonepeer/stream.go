@@ -14,32 +14,35 @@ import (
 	"golang.org/x/net/http2/hpack"
 )
 
-// Stream is a tunnel. One goroutine may read while another writes.
+// A Stream is an HBONE tunnel. One goroutine may read from it while another
+// writes.
 type Stream struct {
 	conn *Conn
 	id   uint32
 
-	// Conn.mu guards these.
-	ready           sync.Cond // something has come
+	// The connection's mu guards the following fields.
+	ready           sync.Cond // signals headers, data or an error
 	status          string
-	responseHeaders []hpack.HeaderField // beside it
+	responseHeaders []hpack.HeaderField // excluding pseudo-headers
 	recvBuf         bytes.Buffer
-	remoteClosed    bool // by the other side
-	localClosed     bool // by this one
+	remoteClosed    bool // the peer has sent END_STREAM
+	localClosed     bool // this side has sent END_STREAM
 	err             error
 	recvWindow      receiveWindow
 	sendWindow      int64
 }
 
-// ResetError is a tunnel that the other side has reset.
+// A ResetError reports that the peer reset a tunnel.
 type ResetError struct{ Code http2.ErrCode }
 
 func (e *ResetError) Error() string { return "reset by the other side: " + e.Code.String() }
 
-// ErrFull is what Connect says when the connection has as many tunnels as a ztunnel opens on one, or takes no more.
+// ErrConnFull is returned by [Conn.Connect] and [Conn.Open] if the connection
+// already has [MaxTunnels] tunnels or has received a GOAWAY frame.
 var ErrConnFull = errors.New("peer: the connection takes no more tunnels")
 
-// stream adds one. Callers hold mu.
+// newStream creates a stream with the given ID and registers it. The caller
+// must hold c.mu.
 func (c *Conn) newStream(id uint32) *Stream {
 	s := &Stream{conn: c, id: id, recvWindow: receiveWindow{available: StreamWindow}, sendWindow: c.initialSendWindow}
 	s.ready.L = &c.mu
@@ -47,12 +50,13 @@ func (c *Conn) newStream(id uint32) *Stream {
 	return s
 }
 
-// StatusError is an answer to a CONNECT that is no tunnel.
+// A StatusError is the status code of a CONNECT response other than 200.
 type StatusError int
 
 func (e StatusError) Error() string { return fmt.Sprintf("CONNECT was answered with %d", int(e)) }
 
-// Connect opens a tunnel and waits for its answer, however long that takes.
+// Connect opens a tunnel to authority and waits for the response. It has no
+// timeout.
 func (c *Conn) Connect(authority string, headers ...[2]string) (*Stream, error) {
 	s, err := c.Open(authority, headers...)
 	if err != nil {
@@ -61,7 +65,8 @@ func (c *Conn) Connect(authority string, headers ...[2]string) (*Stream, error) 
 	return s, s.AwaitResponse()
 }
 
-// Open asks for a tunnel.
+// Open sends a CONNECT request for authority with the given headers. It does
+// not wait for the response.
 func (c *Conn) Open(authority string, headers ...[2]string) (*Stream, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -75,7 +80,8 @@ func (c *Conn) Open(authority string, headers ...[2]string) (*Stream, error) {
 	c.nextStreamID += 2
 	c.headerBlock.Reset()
 	for _, f := range append([][2]string{{":method", "CONNECT"}, {":authority", authority}}, headers...) {
-		_ = c.hpackEncoder.WriteField(hpack.HeaderField{Name: f[0], Value: f[1]}) // into memory
+		// Writes to a buffer and cannot fail.
+		_ = c.hpackEncoder.WriteField(hpack.HeaderField{Name: f[0], Value: f[1]})
 	}
 	from := len(c.outBuf)
 	if err := c.framer.WriteHeaders(http2.HeadersFrameParam{StreamID: s.id, BlockFragment: c.headerBlock.Bytes(),
@@ -92,7 +98,8 @@ func (c *Conn) Open(authority string, headers ...[2]string) (*Stream, error) {
 	return s, nil
 }
 
-// sendHeads puts the heads that Busy has held up into the output.
+// flushDelayedHeaders moves the HEADERS frames that were delayed by
+// [Conn.HeadersDelay] to the output buffer.
 func (c *Conn) flushDelayedHeaders() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -101,7 +108,8 @@ func (c *Conn) flushDelayedHeaders() {
 	c.changed.Broadcast()
 }
 
-// Answered waits for the answer to an opened tunnel: a [StatusError] if it is none.
+// AwaitResponse waits for the response to the stream's CONNECT request. It
+// returns a [StatusError] if the status is not 200.
 func (s *Stream) AwaitResponse() error {
 	s.conn.mu.Lock()
 	defer s.conn.mu.Unlock()
@@ -118,7 +126,9 @@ func (s *Stream) AwaitResponse() error {
 	return nil
 }
 
-// Field returns a field of the answer; "": it has none of that name. It is for tunnels that are [Stream.Answered].
+// ResponseHeader returns the value of the named header in the CONNECT response,
+// or "" if the header is absent. Call it only after [Stream.AwaitResponse] has
+// returned.
 func (s *Stream) ResponseHeader(name string) string {
 	for _, f := range s.responseHeaders {
 		if f.Name == name {
@@ -128,7 +138,8 @@ func (s *Stream) ResponseHeader(name string) string {
 	return ""
 }
 
-// Answer answers a pod's tunnel. Any status but 200 ends it.
+// Respond sends the response to a CONNECT request on a server connection. Any
+// status other than 200 closes the tunnel.
 func (s *Stream) Respond(status int) error {
 	s.conn.mu.Lock()
 	defer s.conn.mu.Unlock()
@@ -136,7 +147,8 @@ func (s *Stream) Respond(status int) error {
 		return s.err
 	}
 	s.conn.headerBlock.Reset()
-	_ = s.conn.hpackEncoder.WriteField(hpack.HeaderField{Name: ":status", Value: strconv.Itoa(status)}) // into memory
+	// Writes to a buffer and cannot fail.
+	_ = s.conn.hpackEncoder.WriteField(hpack.HeaderField{Name: ":status", Value: strconv.Itoa(status)})
 	err := s.conn.framer.WriteHeaders(http2.HeadersFrameParam{
 		StreamID: s.id, BlockFragment: s.conn.headerBlock.Bytes(), EndHeaders: true, EndStream: status != http.StatusOK,
 	})
@@ -147,21 +159,22 @@ func (s *Stream) Respond(status int) error {
 	return err
 }
 
-// Ended tells whether the other side has ended its direction.
+// RemoteClosed reports whether the peer has closed its sending direction.
 func (s *Stream) RemoteClosed() bool {
 	s.conn.mu.Lock()
 	defer s.conn.mu.Unlock()
 	return s.remoteClosed
 }
 
-// Unread is how many bytes have come that nobody has read.
+// Unread returns the number of bytes that have been received but not yet read.
 func (s *Stream) Unread() int {
 	s.conn.mu.Lock()
 	defer s.conn.mu.Unlock()
 	return s.recvBuf.Len()
 }
 
-// Read implements io.Reader. What it takes is what the other side gets credit for.
+// Read implements io.Reader. The peer gets flow control credit only for the
+// bytes that Read has returned.
 func (s *Stream) Read(p []byte) (int, error) {
 	s.conn.mu.Lock()
 	defer s.conn.mu.Unlock()
@@ -204,7 +217,7 @@ func (s *Stream) Write(p []byte) (n int, err error) {
 	return n, nil
 }
 
-// CloseWrite ends this side.
+// CloseWrite closes the sending direction of the tunnel.
 func (s *Stream) CloseWrite() error {
 	s.conn.mu.Lock()
 	defer s.conn.mu.Unlock()
@@ -218,26 +231,28 @@ func (s *Stream) CloseWrite() error {
 	return s.conn.framer.WriteData(s.id, true, nil)
 }
 
-// Reset gives the tunnel up.
+// Reset aborts the tunnel by sending RST_STREAM with the given code.
 func (s *Stream) Reset(code http2.ErrCode) {
 	s.conn.mu.Lock()
 	defer s.conn.mu.Unlock()
 	s.resetLocked(code)
 }
 
-// reset also gives up what has come and is not read: as far as the connection is concerned, it is.
+// resetLocked resets the stream. It discards unread data, which counts as read
+// for the connection's flow control. The caller must hold the connection's mu.
 func (s *Stream) resetLocked(code http2.ErrCode) {
 	if s.conn.streams[s.id] != nil {
-		_ = s.conn.framer.WriteRSTStream(s.id, code) // into memory
+		_ = s.conn.framer.WriteRSTStream(s.id, code) // writes to a buffer and cannot fail
 		s.abortLocked(fmt.Errorf("reset by this side: %v", code))
 	}
 	if n := s.recvBuf.Len(); n > 0 {
 		s.recvBuf.Reset()
-		_ = s.conn.returnCredit(nil, int64(n)) // into memory
+		_ = s.conn.returnCredit(nil, int64(n)) // writes to a buffer and cannot fail
 	}
 }
 
-// gone ends a tunnel in both directions. What has come before can still be read, as with Rust's h2.
+// abortLocked terminates both directions of the tunnel with err. As in Rust's
+// h2, data that was received earlier can still be read.
 func (s *Stream) abortLocked(err error) {
 	if s.err == nil && (!s.remoteClosed || !s.localClosed) {
 		s.err = err
@@ -247,10 +262,11 @@ func (s *Stream) abortLocked(err error) {
 	s.conn.changed.Broadcast()
 }
 
-// end notes the end of the other side. Callers hold mu.
+// markRemoteClosed records that the peer has sent END_STREAM. The caller must
+// hold the connection's mu.
 func (s *Stream) markRemoteClosed() {
 	s.remoteClosed = true
 	if s.localClosed {
-		delete(s.conn.streams, s.id) // makes room for another tunnel
+		delete(s.conn.streams, s.id) // frees a slot for another tunnel
 	}
 }

@@ -9,10 +9,11 @@ import (
 	"golang.org/x/net/http2"
 )
 
-// Tunnel is a stream as the connection that a program has of it.
+// A Tunnel adapts a [Stream] to the net.Conn interface.
 type Tunnel struct{ *Stream }
 
-// Close ends a stream that the other side has ended, and resets any other.
+// Close closes the tunnel normally if the peer has closed its direction, and
+// resets the tunnel otherwise.
 func (t Tunnel) Close() error {
 	if t.RemoteClosed() {
 		return t.CloseWrite()
@@ -21,13 +22,15 @@ func (t Tunnel) Close() error {
 	return nil
 }
 
-// LocalAddr says nothing: the pod's address is the waypoint's business.
+// LocalAddr returns an empty address, because a tunnel has no socket address.
 func (t Tunnel) LocalAddr() net.Addr { return &net.TCPAddr{} }
 
-// RemoteAddr says nothing, either.
+// RemoteAddr returns an empty address, because only the waypoint knows the
+// address of the destination pod.
 func (t Tunnel) RemoteAddr() net.Addr { return &net.TCPAddr{} }
 
-// SetDeadline ends the tunnel when the time comes; setting none has no effect, as nobody here takes one back.
+// SetDeadline resets the tunnel at the given time. A zero time has no effect
+// and does not cancel an earlier deadline, which no caller needs.
 func (t Tunnel) SetDeadline(at time.Time) error {
 	if !at.IsZero() {
 		time.AfterFunc(time.Until(at), func() { t.Reset(http2.ErrCodeCancel) })
@@ -35,14 +38,16 @@ func (t Tunnel) SetDeadline(at time.Time) error {
 	return nil
 }
 
-// SetReadDeadline is not kept: clients of package http have timers of their own.
+// SetReadDeadline does nothing. Clients from net/http use timers instead.
 func (t Tunnel) SetReadDeadline(time.Time) error { return nil }
 
-// SetWriteDeadline is not kept, either.
+// SetWriteDeadline does nothing. Clients from net/http use timers instead.
 func (t Tunnel) SetWriteDeadline(time.Time) error { return nil }
 
-// HTTP returns a client whose connections are made by connect, whatever host a URL names. With h2 they speak HTTP/2 by prior knowledge. It follows no redirects. The
-// caller closes the idle connections.
+// NewHTTPClient returns a client that gets its connections from connect,
+// regardless of the host in the URL. If h2 is true, it uses HTTP/2 with prior
+// knowledge. The client does not follow redirects. The caller must close its
+// idle connections.
 func NewHTTPClient(connect func(context.Context) (net.Conn, error), h2 bool) *http.Client {
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(!h2)
@@ -52,7 +57,7 @@ func NewHTTPClient(connect func(context.Context) (net.Conn, error), h2 bool) *ht
 			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return connect(ctx) },
 			Protocols:   protocols, DisableCompression: true,
 		},
-		Timeout:       30 * time.Second, // far more than an answer takes, on a machine that has other things to do
+		Timeout:       30 * time.Second, // generous, even for a busy machine
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 }

@@ -1,8 +1,13 @@
-// Package claim hands out ports and loopback networks to tests that run at the same time, in one process or in several.
+// Package portalloc allocates ports and loopback networks to tests that run
+// concurrently, in one process or in several.
 //
-// A test often has to name an address before anybody listens on it: in a configuration, or on a command line. To listen on port 0 and close again does not keep
-// the port: the system may give it to the next who asks. So a claim is a socket in Linux's abstract namespace, named after what is claimed. Only one process of a
-// network namespace can have it, and the system takes it away when that process ends.
+// A test often needs an address before anything listens on it, for example in a
+// configuration or on a command line. Listening on port 0 and closing the
+// listener does not reserve the port, because the system may assign it again.
+// This package therefore claims a resource by binding a socket, named after the
+// resource, in Linux's abstract namespace. Only one process per network
+// namespace can bind that name, and the kernel releases it when the process
+// exits.
 package portalloc
 
 import (
@@ -14,12 +19,15 @@ import (
 	"testing"
 )
 
-// held keeps the sockets of claimed ports from the garbage collector, which would close them.
+// portClaims keeps the sockets of claimed ports reachable, so that the garbage
+// collector does not close them.
 var portClaims sync.Map
 
-// Ports returns ports that nobody uses on any address, all different. They are claimed for as long as the process lives.
+// Ports returns n distinct ports that are unused on every address. They stay
+// claimed until the process exits.
 //
-// They are below those that the system hands out by itself (from 32768 on, ip_local_port_range), so no connection that goes out takes one.
+// The ports are below the ephemeral range (ip_local_port_range, which starts at
+// 32768), so no outgoing connection can take them.
 func Ports(n int) ([]int, error) {
 	const lowest, highest = 10_000, 32_000
 	ports := make([]int, 0, n)
@@ -28,7 +36,7 @@ func Ports(n int) ([]int, error) {
 			return nil, fmt.Errorf("no %d free ports between %d and %d", n, lowest, highest)
 		}
 		port := lowest + rand.IntN(highest-lowest)
-		if port/1000 == 15 { // Istio's own, which tests bind by number
+		if port/1000 == 15 { // tests bind Istio's 15xxx ports by number
 			continue
 		}
 		claim, err := net.Listen("unix", fmt.Sprintf("@gowaypoint-port-%d", port))
@@ -37,17 +45,17 @@ func Ports(n int) ([]int, error) {
 		}
 		l, err := net.Listen("tcp", ":"+strconv.Itoa(port))
 		if err != nil {
-			_ = claim.Close() // nobody has connected to it
+			_ = claim.Close() // the socket has no connections
 			continue
 		}
-		_ = l.Close() // it was only to see that no other program has the port
+		_ = l.Close() // only checks that the port is unused
 		portClaims.Store(port, claim)
 		ports = append(ports, port)
 	}
 	return ports, nil
 }
 
-// Address returns a port of [Ports] on 127.0.0.1.
+// Address claims a port with [Ports] and returns it as an address on 127.0.0.1.
 func Address(t testing.TB) string {
 	t.Helper()
 	ports, err := Ports(1)
@@ -57,8 +65,10 @@ func Address(t testing.TB) string {
 	return "127.0.0.1:" + strconv.Itoa(ports[0])
 }
 
-// Network returns the first three numbers of 256 loopback addresses, such as "127.9.142", for servers whose port is fixed. They are the test's until it ends.
-// All networks are written with the same number of digits, so messages that name an address have the same length in each.
+// Network claims a /24 loopback network, for servers with a fixed port, and
+// returns its first three octets, such as "127.9.142". The claim lasts until
+// the test ends. All prefixes have the same number of digits, so a message that
+// contains an address has the same length in every network.
 func Network(t testing.TB) string {
 	t.Helper()
 	const lowest, highest = 100, 256

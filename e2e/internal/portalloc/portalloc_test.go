@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// Among 500 ports that the system picks at random, two are all but sure to be the same.
+// TestPortsAreDistinct allocates 500 ports. If they were merely picked at
+// random, two of them would almost certainly be equal.
 func TestPortsAreDistinct(t *testing.T) {
 	var all []int
 	for range 100 {

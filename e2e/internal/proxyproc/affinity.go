@@ -11,12 +11,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// StartOn starts a command whose threads may run on the given processors only; none: on any that this process may.
+// StartOnCPUs starts cmd with its threads restricted to cpus. If cpus is empty,
+// the command inherits the affinity of this process.
 func StartOnCPUs(cpus []int, cmd *exec.Cmd) error {
 	if len(cpus) == 0 {
 		return cmd.Start()
 	}
-	// A child has the affinity of the thread that forks it.
+	// A child process inherits the affinity of the thread that forks it.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	var before unix.CPUSet
@@ -30,7 +31,8 @@ func StartOnCPUs(cpus []int, cmd *exec.Cmd) error {
 	return errors.Join(cmd.Start(), unix.SchedSetaffinity(0, &before))
 }
 
-// StayOn binds this process, with the threads that it has and will have, to processors, and makes Go use as many threads.
+// PinToCPUs restricts all current and future threads of this process to cpus,
+// and sets GOMAXPROCS to their number.
 func PinToCPUs(cpus []int) error {
 	set := cpuSet(cpus)
 	err := eachThread(func(tid int) error { return unix.SchedSetaffinity(tid, &set) })
@@ -41,8 +43,9 @@ func PinToCPUs(cpus []int) error {
 	return nil
 }
 
-// Prefer gives this process precedence over others on its processors, or takes it back. Only root can do that; others get
-// fs.ErrPermission.
+// SetHighPriority raises the scheduling priority of this process if high is
+// true, and restores the default otherwise. Only root can raise the priority;
+// other users get fs.ErrPermission.
 func SetHighPriority(high bool) error {
 	nice := 0
 	if high {
@@ -51,8 +54,9 @@ func SetHighPriority(high bool) error {
 	return eachThread(func(tid int) error { return unix.Setpriority(unix.PRIO_PROCESS, tid, nice) })
 }
 
-// eachThread calls f for all threads of this process. A thread that another has started meanwhile is like its maker, as it was or as
-// f has made it; a round without a new one is the last.
+// eachThread calls f for every thread of this process. A thread that starts in
+// the meantime may inherit its creator's state from before the call to f, so
+// eachThread repeats until a pass finds no new thread.
 func eachThread(f func(tid int) error) error {
 	done := map[int]bool{}
 	for again := true; again; {

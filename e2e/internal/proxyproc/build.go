@@ -10,7 +10,8 @@ import (
 	"strings"
 )
 
-// Root is the directory of this project's main module: the parent of the module that holds this package.
+// ModuleRoot returns the directory of gowaypoint's main module. It searches
+// upward from the module of the current directory.
 func ModuleRoot(ctx context.Context) (string, error) {
 	out, err := exec.CommandContext(ctx, "go", "env", "GOMOD").Output()
 	if err != nil {
@@ -18,7 +19,7 @@ func ModuleRoot(ctx context.Context) (string, error) {
 	}
 	dir := filepath.Dir(strings.TrimSpace(string(out)))
 	for ; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
-		text, err := os.ReadFile(filepath.Join(dir, "go.mod")) //nolint:gosec // a go.mod
+		text, err := os.ReadFile(filepath.Join(dir, "go.mod")) // reads only go.mod files
 		if err == nil && strings.HasPrefix(string(text), "module github.com/gowaypoint/gowaypoint\n") {
 			return dir, nil
 		}
@@ -26,10 +27,12 @@ func ModuleRoot(ctx context.Context) (string, error) {
 	return "", errors.New("not inside gowaypoint: run this in its e2e directory")
 }
 
-// Build compiles a package of the module in dir to a binary, as releases are: without the system's C library, whose linker puts more into it.
+// Build compiles the package pkg of the module in dir and writes the executable
+// to binary. Like a release build, it disables cgo, because linking with the
+// system's C library makes the binary larger.
 func Build(ctx context.Context, dir, pkg, binary string) error {
 	cmd := exec.CommandContext(ctx, "go", "build", "-trimpath", "-ldflags=-s -w", "-o", binary,
-		pkg) //nolint:gosec // our own packages
+		pkg) // packages of this repository
 	cmd.Dir, cmd.Env = dir, append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("go build %s in %s: %w\n%s", pkg, dir, err, out)
@@ -37,8 +40,10 @@ func Build(ctx context.Context, dir, pkg, binary string) error {
 	return nil
 }
 
-// Built is the waypoint's binary: the one that the environment variable WAYPOINT_BINARY names, as ENVOY_BINARY names an Envoy, or else one that
-// is compiled into dir. Linking it takes seconds, and many tests need it.
+// WaypointBinary returns the path of a waypoint binary. It uses the environment
+// variable WAYPOINT_BINARY if that is set, analogous to ENVOY_BINARY, and
+// otherwise builds the binary in dir. The variable saves time, because linking
+// takes seconds and many tests need the binary.
 func WaypointBinary(ctx context.Context, dir string) (string, error) {
 	if path := os.Getenv("WAYPOINT_BINARY"); path != "" {
 		return path, nil

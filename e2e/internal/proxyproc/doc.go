@@ -1,9 +1,12 @@
-// Package subject runs the proxies that are compared, each as a process of its own on a processor of its own, and reads what they
-// cost.
+// Package proxyproc runs the proxies under test, each as a separate process on
+// dedicated CPUs, and reads their resource usage.
 //
-//	Envoy     the stock binary, on a static bootstrap
-//	Waypoint  this project's, on delta ADS
-//	NetHTTP   net/http, x/net/http2 and ReverseProxy: what Go gives without a data path of one's own
+// There are three kinds of proxy:
 //
-// All three get the same [mesh.Config] and answer the same requests; a measurement begins with a check of that.
+//	Envoy     the stock binary, with a static bootstrap
+//	Waypoint  gowaypoint, configured over delta ADS
+//	NetHTTP   a baseline built from net/http, x/net/http2 and ReverseProxy
+//
+// All three get the same [testmesh.Config] and must respond identically to the
+// same requests. Each measurement begins by checking that.
 package proxyproc

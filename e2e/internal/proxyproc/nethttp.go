@@ -11,8 +11,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
-// NetHTTP is the yardstick of the standard library; binary is built from bench/cmd/nethttp. It knows one policy, one service and
-// no telemetry.
+// NetHTTP returns the subject for the standard library baseline. binary must be
+// built from bench/cmd/nethttp. The baseline supports one policy, one service
+// and no telemetry.
 func NetHTTP(binary string) Subject {
 	start := func(ctx context.Context, s Setup) (Proxy, error) {
 		p, err := newProcess("nethttp", map[string][]byte{
@@ -33,7 +34,7 @@ func NetHTTP(binary string) Subject {
 			args = append(args, "-principal", testmesh.ClientSPIFFE)
 		}
 		return p, p.start(ctx, s, exec.Command(binary, args...),
-			func(ctx context.Context) error { //nolint:gosec,noctx // our own; Stop ends it
+			func(ctx context.Context) error { // trusted binary; killed by Stop
 				return probeTCP(ctx, c.Address())
 			})
 	}
@@ -52,7 +53,7 @@ func probeTCP(ctx context.Context, addr string) error {
 	var d net.Dialer
 	c, err := d.DialContext(ctx, "tcp", addr)
 	if err == nil {
-		_ = c.Close() // only its opening counted
+		_ = c.Close() // only the dial matters
 	}
 	return err
 }

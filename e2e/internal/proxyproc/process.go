@@ -11,18 +11,20 @@ import (
 	"time"
 )
 
-// process is a subject that we build ourselves, in a directory of its own.
+// A process is a running proxy that was built from this repository. It runs in
+// a temporary directory.
 type process struct {
 	name          string
 	dir           string
 	cmd           *exec.Cmd
 	exited        chan struct{}
 	exitErr       error
-	exitRequested bool // to end
+	exitRequested bool // End was called
 	onStop        func()
 }
 
-// newProcess makes the directory and puts the files in it, by name.
+// newProcess creates the temporary directory for a process and writes files to
+// it. The keys of files are paths relative to that directory.
 func newProcess(name string, files map[string][]byte) (*process, error) {
 	dir, err := os.MkdirTemp("", name+"-")
 	if err != nil {
@@ -39,17 +41,19 @@ func newProcess(name string, files map[string][]byte) (*process, error) {
 	return p, nil
 }
 
-// start runs the command in the directory and waits until ready returns nil.
+// start runs cmd in the process's directory and polls ready until it returns
+// nil.
 func (p *process) start(ctx context.Context, s Setup, cmd *exec.Cmd, ready func(context.Context) error) error {
 	log, err := os.Create(p.logFile())
 	if err != nil {
 		p.removeDir()
 		return err
 	}
-	defer func() { _ = log.Close() }() // the child has its own
+	defer func() { _ = log.Close() }() // the child has its own descriptor
 	p.cmd = cmd
 	cmd.Dir, cmd.Stdout, cmd.Stderr = p.dir, log, log
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} // it does not outlive a run that was killed
+	// Die with the parent process.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := s.startCommand(cmd); err != nil {
 		p.removeDir()
 		return fmt.Errorf("%s: %w", p.name, err)
@@ -94,7 +98,7 @@ func exitError(err error) error {
 func (p *process) PID() int                { return p.cmd.Process.Pid }
 func (p *process) Exited() <-chan struct{} { return p.exited }
 func (p *process) logFile() string         { return filepath.Join(p.dir, p.name+".log") }
-func (p *process) removeDir()              { _ = os.RemoveAll(p.dir) } // the system cleans its temporary directory
+func (p *process) removeDir()              { _ = os.RemoveAll(p.dir) } // best-effort cleanup
 
 func (p *process) Log() string {
 	text, err := os.ReadFile(p.logFile())
@@ -104,7 +108,7 @@ func (p *process) Log() string {
 	return string(text)
 }
 
-// End implements [Ender] by SIGTERM.
+// End implements [Terminator] by sending SIGTERM.
 func (p *process) End(ctx context.Context) error {
 	p.exitRequested = true
 	if err := p.cmd.Process.Signal(syscall.SIGTERM); err != nil {
@@ -118,7 +122,9 @@ func (p *process) End(ctx context.Context) error {
 	}
 }
 
-// Stop ends the process at once: what happens to connections on SIGTERM is none of a measurement's business.
+// Stop kills the process immediately, because graceful shutdown is irrelevant
+// to a measurement. It returns an error if the process had already exited
+// unexpectedly.
 func (p *process) Stop() error {
 	var err error
 	select {
@@ -134,7 +140,7 @@ func (p *process) Stop() error {
 }
 
 func (p *process) kill() {
-	_ = p.cmd.Process.Kill() // fails if it has ended
+	_ = p.cmd.Process.Kill() // fails if the process has exited
 	<-p.exited
 	if p.onStop != nil {
 		p.onStop()

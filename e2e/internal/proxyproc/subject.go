@@ -11,25 +11,33 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
-// Setup is what a proxy needs.
+// Setup holds everything that is needed to start a proxy.
 type Setup struct {
-	Config     testmesh.Config
-	Identity   *testmesh.Identity // of the waypoint; nil: it asks the CA at CA, as in a cluster
+	Config testmesh.Config
+	// Identity is the waypoint's certificate. If it is nil, the waypoint
+	// requests one from the CA at CAAddress, as it does in a cluster.
+	Identity   *testmesh.Identity
 	CAAddress  string
 	RootPEM    []byte
-	ClientAddr netip.Addr // the address that the load comes from
-	CPUs       []int      // processors of the proxy; empty: all
-	LogLevel   string     // of the proxy's own words; "": warnings
-	// Stdout takes the proxy's standard output, where access logs go; nil: it goes to Log with the rest.
+	ClientAddr netip.Addr // source address of the load
+	CPUs       []int      // the proxy's CPUs; empty means all
+	LogLevel   string     // the default is to log warnings
+	// Stdout receives the proxy's standard output, which includes access logs.
+	// If it is nil, standard output goes to the log that [Proxy.Log] returns.
 	Stdout *os.File
-	Env    []string // more of the waypoint's environment
-	// Control is a control plane that is there already, and stays; nil: the proxy gets what Config says, as its kind gets it.
+	Env    []string // extra environment for the waypoint
+	// ControlPlane is an existing control plane for the proxy to use. It keeps
+	// running after the proxy stops. If it is nil, the proxy is configured from
+	// Config in the way that is usual for its kind.
 	ControlPlane *testmesh.ControlPlane
-	// Discovery is where the waypoint finds Control, if something is between them; "": at its own address.
+	// DiscoveryAddress overrides the address at which the waypoint reaches its
+	// control plane, for tests that put an intermediary between the two. If it
+	// is empty, the waypoint connects directly.
 	DiscoveryAddress string
 }
 
-// run starts a command on the proxy's processors.
+// startCommand starts cmd on the proxy's CPUs, with its standard output
+// redirected to s.Stdout if that is set.
 func (s Setup) startCommand(cmd *exec.Cmd) error {
 	if s.Stdout != nil {
 		cmd.Stdout = s.Stdout
@@ -37,55 +45,64 @@ func (s Setup) startCommand(cmd *exec.Cmd) error {
 	return StartOnCPUs(s.CPUs, cmd)
 }
 
-// workers is how many threads the proxy shall use.
+// workerCount returns the number of worker threads that the proxy should use.
 func (s Setup) workerCount() int { return max(len(s.CPUs), 1) }
 
-// Proxy is a running subject.
+// A Proxy is a running proxy process that was started by a [Subject].
 type Proxy interface {
 	PID() int
-	// Exited is closed when the process has ended.
+	// Exited returns a channel that is closed when the process exits.
 	Exited() <-chan struct{}
-	// Log is what it has written.
+	// Log returns the output that the process has written so far.
 	Log() string
-	// Stop ends it; an error if it had ended before.
+	// Stop terminates the process. It returns an error if the process had
+	// already exited unexpectedly.
 	Stop() error
 }
 
-// Ender is a subject that can be asked to end.
+// A Terminator is a [Proxy] that supports graceful shutdown.
 type Terminator interface {
-	// End asks as Kubernetes does and waits until the process has ended; an error if not in order. Stop is still to be called.
+	// End sends SIGTERM, as Kubernetes does, and waits for the process to exit.
+	// It returns an error unless the process exits cleanly. The caller must
+	// still call Stop.
 	End(ctx context.Context) error
 }
 
-// Profiler is a subject that can be looked into.
+// A Profiler is a [Proxy] that provides pprof profiles.
 type Profiler interface {
-	// Profile returns a pprof profile of some kind ("profile", for which length counts, "heap", …).
+	// Profile returns the pprof profile of the given kind, such as "profile" or
+	// "heap". length is the duration of a CPU profile.
 	Profile(kind string, length time.Duration) ([]byte, error)
 }
 
-// Allocator is a subject that counts what it allocates on its heap.
+// An AllocationCounter is a [Proxy] that counts its heap allocations.
 type AllocationCounter interface {
-	// Allocations is how many there were since the start. Asking makes some thousands more.
+	// Allocations returns the number of heap allocations since the process
+	// started. Each call causes a few thousand more.
 	Allocations() (uint64, error)
 }
 
-// User is a subject that says what memory it uses.
+// A MemoryReporter is a [Proxy] that reports its live memory.
 type MemoryReporter interface {
-	// InUse is what its heap holds, garbage not counted, and its stacks, in bytes.
+	// InUse returns the size of the heap, excluding garbage, plus the size of
+	// the stacks, in bytes.
 	InUse() (int64, error)
 }
 
-// Subject starts proxies of one kind.
+// A Subject is a kind of proxy under test, such as Envoy or gowaypoint.
 type Subject struct {
 	Name  string
 	Start func(context.Context, Setup) (Proxy, error)
-	// Discovers tells that it can be given a control plane, and Vanilla that it knows no extension of Istio's.
+	// SupportsXDS reports whether the proxy can use [Setup.ControlPlane].
+	// IsStockEnvoy reports whether it lacks Istio's extensions.
 	SupportsXDS, IsStockEnvoy bool
-	// Cannot says why a set-up is beyond the subject; "": it is not. nil: none is.
+	// CheckSetup returns the reason why the subject does not support a setup,
+	// or "" if it does. If CheckSetup is nil, all setups are supported.
 	CheckSetup func(Setup) string
 }
 
-// Lacks is Cannot where there is one.
+// UnsupportedReason returns the reason why s does not support setup, or "" if
+// it does.
 func (s Subject) UnsupportedReason(setup Setup) string {
 	if s.CheckSetup == nil {
 		return ""
@@ -93,7 +110,8 @@ func (s Subject) UnsupportedReason(setup Setup) string {
 	return s.CheckSetup(setup)
 }
 
-// Envoy is the stock Envoy. binary "": what envoy.Binary returns.
+// Envoy returns the subject for a stock Envoy. If binary is empty, the result
+// of envoy.Binary is used.
 func Envoy(binary string) Subject {
 	return Subject{Name: "envoy", SupportsXDS: true, IsStockEnvoy: true,
 		Start: func(ctx context.Context, s Setup) (Proxy, error) {
@@ -108,7 +126,8 @@ func Envoy(binary string) Subject {
 		}}
 }
 
-// patience is how long a proxy may take until it is ready: 10,000 services take Envoy half a minute on a slow machine.
+// startupTimeout is how long a proxy may take to become ready. With 10,000
+// services, Envoy needs half a minute on a slow machine.
 const startupTimeout = 3 * time.Minute
 
 func envoyBootstrap(s Setup) ([]byte, error) {

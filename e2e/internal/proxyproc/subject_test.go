@@ -19,8 +19,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// Every subject must answer in the same way before it is worth measuring: what policy lets pass with 200, the rest with 403 in
-// Envoy's words, a large body whole, and the same in HTTP/2 and without HTTP.
+// TestEnvoyResponses verifies the behavior that every subject must share for a
+// comparison to be valid. Allowed requests get status 200, denied requests get
+// Envoy's 403 response, and large bodies arrive complete. The policy must also
+// work for HTTP/2 and plain TCP.
 func TestEnvoyResponses(t *testing.T) { checkAllProtocols(t, proxyproc.Envoy("")) }
 
 func TestNetHTTPResponses(t *testing.T) {
@@ -54,7 +56,7 @@ func checkAllProtocols(t *testing.T, s proxyproc.Subject) {
 		target := p.target(p.client)
 		get := target.HTTP2Get("/", backend.BodyLength)
 		p.sendHTTP2(target, get, target.HTTP2Denied("POST", "/"), get)
-		p.sendHTTP1(target, target.Get("/", backend.BodyLength)) // the client has the choice
+		p.sendHTTP1(target, target.Get("/", backend.BodyLength)) // the client may also use HTTP/1.1
 		p.checkBackendRequests(3)
 	})
 	t.Run("grpc", func(t *testing.T) {
@@ -72,7 +74,8 @@ func checkAllProtocols(t *testing.T, s proxyproc.Subject) {
 		c, err := load.Dial(context.Background(), p.target(p.deniedClient))
 		testutil.NoError(t, err)
 		defer c.Close()
-		// Some decide before they open the tunnel, some when the first bytes have come.
+		// Some proxies evaluate the policy before they accept the tunnel, and
+		// others when the first bytes arrive.
 		if tunnel, err := c.OpenTunnel(); err == nil && tunnel.Echo(backend.EchoMessage()) == nil {
 			t.Error("a stranger was served")
 		}
@@ -93,7 +96,8 @@ func checkHTTP1(t *testing.T, s proxyproc.Subject, policy testmesh.Policy) {
 	p.checkBackendRequests(4)
 }
 
-// proxy is a subject that runs, and who speaks to it.
+// A testProxy is a running proxy together with its backend and the identities
+// of its peers.
 type testProxy struct {
 	t                              *testing.T
 	config                         testmesh.Config
@@ -180,7 +184,8 @@ func (p *testProxy) sendHTTP2(target load.Target, messages ...*load.HTTP2Request
 	})
 }
 
-// reached checks how many requests came as far as the backend.
+// checkBackendRequests verifies that the backend received exactly want requests
+// and that none was unexpected.
 func (p *testProxy) checkBackendRequests(want int64) {
 	p.t.Helper()
 	if err := p.backend.Err(); err != nil {

@@ -9,26 +9,32 @@ import (
 	"time"
 )
 
-// tick is the unit of CPU times in /proc. It is USER_HZ, which is 100 on every Linux that Go runs on.
+// clockTick is the unit of CPU times in /proc. It is determined by USER_HZ,
+// which is 100 on every Linux platform that Go supports.
 const clockTick = 10 * time.Millisecond
 
-// CPU is the processor time, user and system, that a process has used. The kernel gives it in steps of 10 ms.
+// CPUTime returns the user and system CPU time that process pid has used. The
+// kernel reports it in steps of 10 ms.
 func CPUTime(pid int) (time.Duration, error) {
 	return sumStatTimes(pid, 13) // utime and stime, fields 14 and 15
 }
 
-// CPUWithEnded is CPU and that of children which have ended and been waited for.
+// CPUTimeWithChildren is like [CPUTime], but includes child processes that have
+// exited and been waited for.
 func CPUTimeWithChildren(pid int) (time.Duration, error) {
-	return sumStatTimes(pid, 15) // cutime and cstime too
+	return sumStatTimes(pid, 15) // also cutime and cstime
 }
 
-// cpu adds the fields of /proc/<pid>/stat from utime on; to counts from behind the command's name.
+// sumStatTimes returns the sum of the time fields in /proc/<pid>/stat from
+// utime up to, but not including, the index to. Indexes count from the first
+// field after the command name.
 func sumStatTimes(pid, to int) (time.Duration, error) {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return 0, err
 	}
-	// The second field, the command's name, may hold anything, parentheses too: count from behind it.
+	// The second field is the command name, which may contain any character,
+	// including parentheses. Count fields from its closing parenthesis.
 	i := bytes.LastIndexByte(text, ')')
 	fields := strings.Fields(string(text[i+1:]))
 	if i < 0 || len(fields) < to {
@@ -45,7 +51,8 @@ func sumStatTimes(pid, to int) (time.Duration, error) {
 	return sum, nil
 }
 
-// Busy is the time in which any of the processors (all, if none is named) was busy, with whatever, added up.
+// BusyTime returns the total time that cpus have spent running any process. If
+// cpus is empty, it covers all CPUs.
 func BusyTime(cpus []int) (time.Duration, error) {
 	text, err := os.ReadFile("/proc/stat")
 	if err != nil {
@@ -64,7 +71,9 @@ func BusyTime(cpus []int) (time.Duration, error) {
 		if len(f) < 9 || !wanted[f[0]] {
 			continue
 		}
-		for _, i := range []int{1, 2, 3, 6, 7, 8} { // user, nice, system, irq, softirq, steal; not idle, iowait; guest is in user
+		// Sum user, nice, system, irq, softirq and steal, but not idle or
+		// iowait. Guest time is included in user.
+		for _, i := range []int{1, 2, 3, 6, 7, 8} {
 			n, err := strconv.ParseInt(f[i], 10, 64)
 			if err != nil {
 				return 0, fmt.Errorf("/proc/stat: %w", err)
@@ -75,14 +84,14 @@ func BusyTime(cpus []int) (time.Duration, error) {
 	return time.Duration(sum) * clockTick, nil
 }
 
-// Memory of a process in bytes.
+// Memory is the memory usage of a process, in bytes.
 type Memory struct {
-	Resident  int64 `json:"resident"`  // VmRSS, the binary's pages in use included
+	Resident  int64 `json:"resident"`  // VmRSS, including pages of the binary
 	Anonymous int64 `json:"anonymous"` // RssAnon: heap and stacks
-	Peak      int64 `json:"peak"`      // VmHWM: the highest Resident since the start or ResetPeak
+	Peak      int64 `json:"peak"`      // VmHWM, since start or ResetPeakMemory
 }
 
-// MemoryOf reads a process's memory.
+// MemoryOf returns the current memory usage of process pid.
 func MemoryOf(pid int) (Memory, error) {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
@@ -104,7 +113,9 @@ func MemoryOf(pid int) (Memory, error) {
 	return m, nil
 }
 
-// ResetPeak makes Memory.Peak begin anew.
+// ResetPeakMemory resets [Memory.Peak] of process pid to its current resident
+// size.
 func ResetPeakMemory(pid int) error {
-	return os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", pid), []byte("5"), 0) // 5: the high-water mark (proc(5))
+	// 5 resets VmHWM; see proc(5).
+	return os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", pid), []byte("5"), 0)
 }

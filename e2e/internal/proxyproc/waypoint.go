@@ -18,8 +18,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
-// Waypoint is this project's proxy, started as its container is: `proxy waypoint` with the environment and files of Istio's
-// template, discovery over a delta ADS stream, certificates from the mounted files of a SPIFFE provider.
+// Waypoint returns the subject for gowaypoint. The binary is started as in its
+// container, as "proxy waypoint" with the environment and the files of Istio's
+// template. It receives its configuration over delta ADS and reads its
+// certificates from the files that a SPIFFE provider would mount.
 func Waypoint(binary string) Subject {
 	return Subject{Name: "waypoint", SupportsXDS: true, Start: func(ctx context.Context, s Setup) (Proxy, error) {
 		if s.ControlPlane != nil {
@@ -50,7 +52,8 @@ func Waypoint(binary string) Subject {
 	}}
 }
 
-// startWaypoint starts the binary and calls onStop, if it is not nil, when it has been stopped.
+// startWaypoint starts binary and waits until it is ready. If onStop is
+// non-nil, it is called after the process has been stopped.
 func startWaypoint(
 	ctx context.Context, s Setup, binary string, control *testmesh.ControlPlane, onStop func(),
 ) (Proxy, error) {
@@ -86,10 +89,11 @@ func startWaypoint(
 		level = "warn"
 	}
 	cmd := exec.Command(binary, "proxy", "waypoint", "--domain",
-		"default.svc.cluster.local", //nolint:gosec,noctx // our own; Stop ends it
+		"default.svc.cluster.local", // trusted binary; killed by Stop
 		"--serviceCluster", "waypoint.default", "--proxyLogLevel", "warning", "--log_output_level", "default:"+level,
 		"--concurrency", strconv.Itoa(s.workerCount()))
-	// Nothing of this environment may change what is measured, a GOGC above all.
+	// Omit inherited variables that could affect the measurement, especially
+	// GOGC.
 	for _, kv := range os.Environ() {
 		if !strings.HasPrefix(kv, "GO") && !strings.HasPrefix(kv, "ISTIO") {
 			cmd.Env = append(cmd.Env, kv)
@@ -127,18 +131,20 @@ type waypointProcess struct {
 // ControlPlane returns the control plane that configures the waypoint.
 func (w *waypointProcess) ControlPlane() *testmesh.ControlPlane { return w.control }
 
-// Profile implements [Profiler] by the admin port.
+// Profile implements [Profiler] using the admin port.
 func (w *waypointProcess) Profile(kind string, length time.Duration) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), length+10*time.Second)
 	defer cancel()
 	url := fmt.Sprintf("http://127.0.0.1:%d/debug/pprof/%s", w.adminPort, kind)
 	if length > 0 {
-		url += fmt.Sprintf("?seconds=%.0f", max(length.Seconds(), 1)) // pprof knows whole seconds only
+		// Pprof accepts only whole seconds.
+		url += fmt.Sprintf("?seconds=%.0f", max(length.Seconds(), 1))
 	}
 	return httpGet(ctx, url)
 }
 
-// Admin asks the admin port, as envoy.Process does.
+// Admin sends a request to the admin port and returns the response body, like
+// the method of envoy.Process. It supports only GET.
 func (w *waypointProcess) Admin(ctx context.Context, method, path string) ([]byte, error) {
 	if method != http.MethodGet {
 		return nil, fmt.Errorf("%s %s: only GET is known", method, path)
@@ -146,13 +152,14 @@ func (w *waypointProcess) Admin(ctx context.Context, method, path string) ([]byt
 	return httpGet(ctx, fmt.Sprintf("http://127.0.0.1:%d%s", w.adminPort, path))
 }
 
-// Allocations implements [Allocator] by the metrics of Go's runtime.
+// Allocations implements [AllocationCounter] using the Go runtime metrics.
 func (w *waypointProcess) Allocations() (uint64, error) {
 	n, err := w.readMemStats("mallocs_total")
 	return uint64(n[0]), err
 }
 
-// InUse implements [User] by a collection and the metrics of Go's runtime.
+// InUse implements [MemoryReporter]. It forces a garbage collection and then
+// reads the Go runtime metrics.
 func (w *waypointProcess) InUse() (int64, error) {
 	if _, err := w.Profile("heap?gc=1", 0); err != nil {
 		return 0, err
@@ -161,7 +168,8 @@ func (w *waypointProcess) InUse() (int64, error) {
 	return int64(n[0] + n[1]), err
 }
 
-// memstats reads metrics of Go's runtime.
+// readMemStats returns the values of the waypoint's go_memstats metrics with
+// the given name suffixes.
 func (w *waypointProcess) readMemStats(names ...string) ([]float64, error) {
 	values := make([]float64, len(names))
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
@@ -174,7 +182,7 @@ func (w *waypointProcess) readMemStats(names ...string) ([]float64, error) {
 		name = "istio_agent_go_memstats_" + name
 		_, rest, ok := strings.Cut(string(text), "\n"+name+" ")
 		value, _, _ := strings.Cut(rest, "\n")
-		values[i], err = strconv.ParseFloat(value, 64) // large ones are in exponent form
+		values[i], err = strconv.ParseFloat(value, 64) // large values use exponent notation
 		if !ok || err != nil {
 			return values, fmt.Errorf("the waypoint's metrics have no %s: %w", name, err)
 		}
@@ -189,7 +197,8 @@ func probeReady(ctx context.Context, url string) error {
 	return err
 }
 
-// get returns the body of a 200.
+// httpGet returns the response body from url. It returns an error unless the
+// status is 200.
 func httpGet(ctx context.Context, url string) ([]byte, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
@@ -200,7 +209,7 @@ func httpGet(ctx context.Context, url string) ([]byte, error) {
 		return nil, err
 	}
 	body, err := io.ReadAll(resp.Body)
-	_ = resp.Body.Close() // read to its end
+	_ = resp.Body.Close() // already read to EOF
 	if resp.StatusCode != http.StatusOK {
 		return nil, errors.Join(err, fmt.Errorf("%s: %s", resp.Status, body))
 	}

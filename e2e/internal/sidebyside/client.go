@@ -10,14 +10,16 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
 )
 
-// Client is an HBONE connection of the side's client pod, or several.
+// A Client opens HBONE tunnels from a side's client pod to its proxy, over one
+// or more connections.
 type Client struct {
 	side     *Side
 	pool     hbonepeer.Pool
 	lastPort atomic.Int32
 }
 
-// Client returns a new client.
+// Client returns a new client for the side's proxy. Its connections are closed
+// when the test ends.
 func (s *Side) Client() *Client {
 	c := &Client{side: s}
 	d := tls.Dialer{
@@ -27,7 +29,7 @@ func (s *Side) Client() *Client {
 	c.pool.Dial = func() (net.Conn, error) {
 		conn, err := d.Dial("tcp", s.config.Address())
 		if err == nil {
-			c.lastPort.Store(int32(conn.LocalAddr().(*net.TCPAddr).Port)) //nolint:gosec // a port
+			c.lastPort.Store(int32(conn.LocalAddr().(*net.TCPAddr).Port)) // a port fits in int32
 		}
 		return conn, err
 	}
@@ -35,13 +37,15 @@ func (s *Side) Client() *Client {
 	return c
 }
 
-// Port is the client's port of the connection that was made last: what tells one client from another in a log.
+// Port returns the local port of the client's most recent connection. Tests use
+// it to find the client's entries in a log.
 func (c *Client) Port() int { return int(c.lastPort.Load()) }
 
-// agent is a field of each CONNECT, for logs that show fields.
+// userAgentHeader is sent with each CONNECT request, for the benefit of log
+// formats that print headers.
 var userAgentHeader = [2]string{"user-agent", "Go-http-client/2.0"}
 
-// Tunnel opens a CONNECT to authority.
+// Tunnel opens a CONNECT tunnel to authority.
 func (c *Client) Tunnel(authority string) (net.Conn, error) {
 	s, err := c.pool.Connect(authority, userAgentHeader)
 	if err != nil {
@@ -50,7 +54,8 @@ func (c *Client) Tunnel(authority string) (net.Conn, error) {
 	return hbonepeer.Tunnel{Stream: s}, nil
 }
 
-// HTTP returns a client whose connections are tunnels to authority. h2 is HTTP/2 by prior knowledge.
+// HTTP returns an HTTP client whose connections are tunnels to authority. If h2
+// is true, the client uses HTTP/2 with prior knowledge.
 func (c *Client) HTTP(authority string, h2 bool) *http.Client {
 	client := hbonepeer.NewHTTPClient(func(context.Context) (net.Conn, error) { return c.Tunnel(authority) }, h2)
 	c.side.t.Cleanup(client.CloseIdleConnections)

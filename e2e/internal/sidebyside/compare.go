@@ -20,19 +20,21 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// What tests of a filter that asks a service have in common: cases in a file, a cluster for the service, and what is compared.
+// object is a JSON object in an xDS configuration.
 
 type object = map[string]any
 
-// Read reads a YAML file of cases into v, which has to have every field of it.
+// ReadYAML decodes the YAML file into v. It fails the test if the file has a
+// field that v lacks.
 func ReadYAML(t testing.TB, file string, v any) {
 	t.Helper()
-	text, err := os.ReadFile(file) //nolint:gosec // of the test
+	text, err := os.ReadFile(file) // the path is chosen by the test
 	testutil.NoError(t, err)
 	testutil.NoError(t, yaml.UnmarshalStrict(text, v))
 }
 
-// Message makes a protobuf of what such a file has for it.
+// ToProto converts o, which is a protobuf message in decoded JSON or YAML form,
+// into m.
 func ToProto(o map[string]any, m proto.Message) error {
 	text, err := json.Marshal(o)
 	if err != nil {
@@ -41,13 +43,15 @@ func ToProto(o map[string]any, m proto.Message) error {
 	return protojson.Unmarshal(text, m)
 }
 
-// Cluster is the configuration of a cluster of one address, "ip:port", which speaks HTTP/2 or HTTP/1.1.
+// StaticCluster returns the configuration of a cluster whose only endpoint is
+// address, given as "ip:port". The cluster uses HTTP/2 if http2 is true, and
+// HTTP/1.1 otherwise.
 func StaticCluster(name, address string, http2 bool) map[string]any {
 	const options = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
 	host, port, _ := net.SplitHostPort(address)
 	n, err := net.LookupPort("tcp", port)
 	if err != nil {
-		panic(err) // it is a number
+		panic(err) // the port is numeric
 	}
 	protocol := "http_protocol_options"
 	if http2 {
@@ -66,7 +70,8 @@ func StaticCluster(name, address string, http2 bool) map[string]any {
 	}
 }
 
-// Manager is the connection manager that the service's requests go through, without tracing and access logs.
+// ConnectionManager returns the HTTP connection manager in r that handles the
+// service's requests, after removing its tracing and access log settings.
 func ConnectionManager(r *testmesh.Resources) map[string]any {
 	i := slices.IndexFunc(r.Listeners, func(l object) bool { return l["name"] == "main_internal" })
 	hcm := r.Listeners[i]["filter_chains"].([]any)[0].(object)["filters"].([]any)[0].(object)["typed_config"].(object)
@@ -75,15 +80,18 @@ func ConnectionManager(r *testmesh.Resources) map[string]any {
 	return hcm
 }
 
-// Outcome is what came of one request.
+// An Outcome is the observed result of one request.
 type Outcome struct {
 	Case, Request string
-	// Values are what is compared, by what it is: "status", "body", a header's name.
+	// Values holds the values to compare, under keys such as "status", "body"
+	// or a header name.
 	Values map[string]string
 }
 
-// Compare fails the test where the two sides' outcomes of the same requests differ, or their counters whose names have one of the given parts.
-// A file of [Differences] lists what may.
+// Compare fails the test if the two sides have different outcomes for the same
+// request. It also compares the counters whose names contain one of the strings
+// in counters. The expected differences are listed in file, in the format
+// described at [Differences].
 func (l *Lab) Compare(t testing.TB, outcomes map[*Side][]Outcome, counters []string, file string) {
 	t.Helper()
 	known := ReadDifferences(t, file)
@@ -111,7 +119,8 @@ func (l *Lab) Compare(t testing.TB, outcomes map[*Side][]Outcome, counters []str
 	known.CheckAllSeen(t)
 }
 
-// counters are those of the proxy whose names have one of the parts, as far as they have counted.
+// fetchCounters returns the proxy's nonzero counters whose names contain one of
+// substrings.
 func (s *Side) fetchCounters(substrings []string) object {
 	s.t.Helper()
 	text, err := s.Proxy.(interface {
@@ -121,7 +130,9 @@ func (s *Side) fetchCounters(substrings []string) object {
 	out := object{}
 	for line := range strings.Lines(string(text)) {
 		name, value, _ := strings.Cut(strings.TrimSpace(line), ": ")
-		name = strings.Replace(name, ";.", ".", 1) // istiod's alt_stat_name ends so, for Istio's expressions that find the cluster in a name
+		// istiod ends alt_stat_name with ";" so that Istio's regular
+		// expressions can extract the cluster from a stat name.
+		name = strings.Replace(name, ";.", ".", 1)
 		if value != "0" && slices.ContainsFunc(substrings, func(p string) bool { return strings.Contains(name, p) }) {
 			out[name] = value
 		}

@@ -10,12 +10,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// Differences are what a file lists of differences from Envoy, each with its reason:
+// Differences is a list of expected differences from Envoy. It is read from a
+// file in which each entry follows a comment with its reason:
 //
-//	# the reason, in a comment above; an empty line ends it
-//	where | what | Envoy's value | ours
+//	# The reason applies to all entries up to the next empty line.
+//	case | key | Envoy's value | gowaypoint's value
 //
-// Where and what are patterns of [path.Match], a value "*" is any.
+// The case and key are [path.Match] patterns. The value "*" matches any value.
 type Differences struct {
 	file    string
 	entries []*difference
@@ -26,10 +27,10 @@ type difference struct {
 	seen                                                     bool
 }
 
-// ReadDifferences reads such a file.
+// ReadDifferences reads a file in the format described at [Differences].
 func ReadDifferences(t testing.TB, file string) *Differences {
 	t.Helper()
-	text, err := os.ReadFile(file) //nolint:gosec // of the test
+	text, err := os.ReadFile(file) // the path is chosen by the test
 	testutil.NoError(t, err)
 	all, reason := &Differences{file: file}, false
 	for line := range strings.Lines(string(text)) {
@@ -49,7 +50,8 @@ func ReadDifferences(t testing.TB, file string) *Differences {
 	return all
 }
 
-// Has tells whether a difference is listed.
+// Has reports whether the given difference is listed, and marks the matching
+// entries as seen.
 func (d *Differences) Has(caseName, key, envoyValue, waypointValue string) bool {
 	found := false
 	for _, l := range d.entries {
@@ -66,7 +68,7 @@ func (d *Differences) Has(caseName, key, envoyValue, waypointValue string) bool 
 	return found
 }
 
-// AllSeen fails the test if a listed difference was none.
+// CheckAllSeen fails the test if a listed difference was never observed.
 func (d *Differences) CheckAllSeen(t testing.TB) {
 	t.Helper()
 	for _, l := range d.entries {

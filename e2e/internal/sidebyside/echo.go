@@ -9,7 +9,9 @@ import (
 	"strings"
 )
 
-// dull are headers that the proxies add whatever a filter does; e2e/accesslog and e2e/tracing look at them.
+// ignoredHeaders lists the headers that are excluded from comparisons, because
+// they are added regardless of the filter under test. e2e/parity/accesslog and
+// e2e/parity/tracing cover them.
 var ignoredHeaders = []string{"Date", "X-Request-Id", "X-Forwarded-Proto", "X-Envoy-Upstream-Service-Time",
 	"X-Envoy-Attempt-Count", "User-Agent", "X-Envoy-Expected-Rq-Timeout-Ms", "Server",
 	"X-Envoy-Internal", "X-Forwarded-For", "Traceparent", "Tracestate", "Accept-Encoding"}
@@ -17,7 +19,7 @@ var ignoredHeaders = []string{"Date", "X-Request-Id", "X-Forwarded-Proto", "X-En
 func formatHeaders(h http.Header) string {
 	var lines []string
 	for _, k := range slices.Sorted(maps.Keys(h)) {
-		zeroLength := k == "Content-Length" && h.Get(k) == "0" // which Envoy does not say over HTTP/2
+		zeroLength := k == "Content-Length" && h.Get(k) == "0" // Envoy omits it in HTTP/2
 		if !zeroLength && !slices.Contains(ignoredHeaders, k) {
 			lines = append(lines, k+"="+strings.Join(h[k], "|"))
 		}
@@ -25,7 +27,8 @@ func formatHeaders(h http.Header) string {
 	return strings.Join(lines, ";")
 }
 
-// Echo is a pod that answers with the request that it got.
+// Echo is a pod application, for [Options.Serve], that responds with a
+// description of each request that it receives.
 func Echo(_ *Side, c *Conn) {
 	c.ServeHTTP1(func(r *http.Request) bool {
 		body, err := io.ReadAll(r.Body)
@@ -39,7 +42,10 @@ func Echo(_ *Side, c *Conn) {
 	})
 }
 
-// Ask makes a request, which is written "header=value … METHOD /path body" with "+" for spaces in values, and returns what came of it.
+// SendRequest sends a request to host and returns the response's status,
+// headers and body, or the error, for use as [Outcome.Values]. The request has
+// the form "header=value ... METHOD /path body", where "+" in a header value
+// represents a space.
 func SendRequest(client *http.Client, host, request string) map[string]string {
 	method, path, body := http.MethodGet, "", ""
 	header := http.Header{}
@@ -57,7 +63,7 @@ func SendRequest(client *http.Client, host, request string) map[string]string {
 		}
 	}
 	req, err := http.NewRequest(method, "http://"+host+path,
-		strings.NewReader(body)) //nolint:noctx // the client has a timeout
+		strings.NewReader(body)) // the client has a timeout
 	if err != nil {
 		return map[string]string{"error": err.Error()}
 	}

@@ -13,7 +13,8 @@ import (
 // Call it from Options.Edit. localities are the initial LocalityLbEndpoints.
 func (s *Side) EDSCluster(r *testmesh.Resources, name string, localities []any) map[string]any {
 	source := object{"ads": object{}}
-	if s.Name == "Envoy" { // It has no control plane, but it watches files.
+	// Envoy has no control plane here, but it watches files.
+	if s.Name == "Envoy" {
 		source = object{"path_config_source": object{"path": s.writeEndpoints(name, localities)}}
 	} else {
 		r.Endpoints = append(r.Endpoints, loadAssignment(name, localities))
@@ -24,8 +25,8 @@ func (s *Side) EDSCluster(r *testmesh.Resources, name string, localities []any) 
 	}
 }
 
-// SetEndpoints replaces the endpoints of an EDSCluster. It does not wait for the
-// proxy to apply them.
+// SetEndpoints replaces the endpoints of an EDSCluster. It does not wait for
+// the proxy to apply them.
 func (s *Side) SetEndpoints(name string, localities []any) {
 	s.t.Helper()
 	if s.Name == "Envoy" {

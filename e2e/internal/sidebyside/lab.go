@@ -20,30 +20,36 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// Authority is what clients name in CONNECT: the service's address and port.
+// Authority is the address and port of the test service. Clients use it as the
+// authority of CONNECT requests.
 const Authority = "10.96.0.1:8080"
 
-// Options say what is compared.
+// Options configures the proxies and pods of a [Lab].
 type Options struct {
-	// Port is what the service's port is declared as.
+	// Port is the declared protocol of the service's port.
 	Port testmesh.Port
-	// Method that policy lets through; "": GET.
+	// Method is the HTTP method that the authorization policy allows. The
+	// default is GET.
 	Method string
-	// Edit changes the configuration of a side; nil: it stays as istiod made it.
+	// Edit, if not nil, modifies the configuration that istiod generated. It is
+	// called for each side.
 	Edit func(s *Side, r *testmesh.Resources)
-	// Serve is the pod's application: it is called for each tunnel, and ends it by returning.
+	// Serve is the pod's application. It is called for each tunnel, and the
+	// tunnel is closed when it returns.
 	Serve func(s *Side, c *Conn)
-	// Runtime is Envoy's layer of runtime values, such as how often it sends spans; ours has no such thing.
+	// Runtime holds Envoy runtime values, such as the flush interval for spans.
+	// gowaypoint has no equivalent and ignores them.
 	Runtime map[string]any
 }
 
-// Side is one proxy, with a client and a pod.
+// A Side is one of the two proxies, together with its client and destination
+// pod.
 type Side struct {
 	// Name is "Envoy" or "ours".
 	Name    string
-	Network string // the first three numbers of its addresses
+	Network string // first three octets of its addresses
 	Proxy   proxyproc.Proxy
-	Dir     string // for files of this side's
+	Dir     string // temporary directory for this side
 	Pod     *Pod
 
 	t              testing.TB
@@ -51,10 +57,11 @@ type Side struct {
 	podTLSConfig   *tls.Config
 	config         testmesh.Config
 	stopOnce       sync.Once
-	finalLog       string // of the proxy, when it has been stopped
+	finalLog       string // the proxy's log, saved by Stop
 }
 
-// Stop ends the proxy before the test does: Envoy then writes what it has to log.
+// Stop stops the side's proxy before the test ends. Stopping makes Envoy flush
+// its access logs.
 func (s *Side) Stop() {
 	s.stopOnce.Do(func() {
 		s.finalLog = s.Proxy.Log()
@@ -64,13 +71,15 @@ func (s *Side) Stop() {
 	})
 }
 
-// Lab is both sides, whose identities come from one CA.
+// A Lab holds the Envoy side and the gowaypoint side of a comparison. One CA
+// issues the identities of both.
 type Lab struct {
 	Envoy, Waypoint *Side
 	CA              *testmesh.CA
 }
 
-// Start starts both proxies and returns when they are ready. They end with the test.
+// Start starts both proxies and returns when they are ready. They are stopped
+// when the test ends.
 func Start(t testing.TB, o Options) *Lab {
 	t.Helper()
 	ca, err := testmesh.NewCA()
@@ -84,7 +93,7 @@ func Start(t testing.TB, o Options) *Lab {
 	lab := &Lab{CA: ca}
 	var errs [2]error
 	var wg sync.WaitGroup
-	binary := WaypointBinary(t) // which takes its time
+	binary := WaypointBinary(t) // slow, so not covered by the timeout
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	for i, name := range []string{"Envoy", "ours"} {
@@ -131,35 +140,40 @@ func Start(t testing.TB, o Options) *Lab {
 	return lab
 }
 
-// PodTLS is how the pod speaks TLS outside of HBONE: with its own certificate, for clients that have the proxy's.
+// PodTLS returns a TLS configuration for a server that the pod runs outside of
+// HBONE. It has the pod's certificate and is meant for clients that present the
+// proxy's certificate.
 func (s *Side) PodTLS() *tls.Config {
 	c := s.podTLSConfig.Clone()
 	c.NextProtos, c.VerifyConnection = nil, nil
 	return c
 }
 
-// Each calls f for both sides, one after the other.
+// Each calls f for the Envoy side and then for the gowaypoint side.
 func (l *Lab) Each(f func(*Side)) {
 	f(l.Envoy)
 	f(l.Waypoint)
 }
 
-// Both calls f for both sides at the same time.
+// EachParallel calls f for both sides concurrently and waits for both calls to
+// return.
 func (l *Lab) EachParallel(f func(*Side)) {
 	var wg sync.WaitGroup
 	l.Each(func(s *Side) { wg.Go(func() { f(s) }) })
 	wg.Wait()
 }
 
-// addr is an address of the side's network.
+// addr returns the address with the given host number in the side's network.
 func (s *Side) addr(host int) netip.Addr {
 	return netip.MustParseAddr(fmt.Sprintf("%s.%d", s.Network, host))
 }
 
-// Neutral replaces the names of the side's network by one that both have.
+// Normalize replaces the side's network prefix in text with a placeholder that
+// is the same for both sides.
 func (s *Side) Normalize(text string) string { return strings.ReplaceAll(text, s.Network+".", "net.") }
 
-// startEnvoy is subject.Envoy with runtime values.
+// startEnvoy starts Envoy like proxyproc.Envoy, but with the given runtime
+// values.
 func startEnvoy(ctx context.Context, s proxyproc.Setup, runtime map[string]any) (proxyproc.Proxy, error) {
 	r, err := s.Config.Resources()
 	if err != nil {
@@ -173,7 +187,8 @@ func startEnvoy(ctx context.Context, s proxyproc.Setup, runtime map[string]any) 
 	if err := json.Unmarshal(text, &bootstrap); err != nil {
 		return nil, err
 	}
-	// The node that ours has, whose name is in spans.
+	// Use the same node as gowaypoint, because the node's name appears in
+	// spans.
 	bootstrap["node"] = map[string]any{
 		"id": "waypoint~127.0.0.1~waypoint-1.default~default.svc.cluster.local", "cluster": "waypoint.default",
 	}
@@ -182,7 +197,7 @@ func startEnvoy(ctx context.Context, s proxyproc.Setup, runtime map[string]any) 
 	}
 	p, err := envoy.Start(ctx, envoy.Config{Bootstrap: text, Runtime: runtime, LogLevel: "error"})
 	if err != nil {
-		return nil, err // not p, which is nil: as a Proxy it would be none
+		return nil, err // returning p would yield a non-nil Proxy
 	}
 	return p, nil
 }
@@ -193,19 +208,21 @@ var builtBinary struct {
 	err       error
 }
 
-// Main runs the tests of a package that starts labs, and removes what these share. It is the package's TestMain.
+// Main runs the tests of a package that starts labs, and then removes the
+// binary that the labs share. Call it from TestMain.
 func Main(m *testing.M) {
 	code := m.Run()
 	if builtBinary.dir != "" {
-		_ = os.RemoveAll(builtBinary.dir) // the system cleans its temporary directory
+		_ = os.RemoveAll(builtBinary.dir) // the OS cleans up if this fails
 	}
 	os.Exit(code)
 }
 
-// Waypoint is the address of the proxy's HBONE port.
+// HBONEAddress returns the address of the proxy's HBONE port.
 func (s *Side) HBONEAddress() string { return s.config.Address() }
 
-// Binary is the waypoint's binary, compiled once for all tests of a process.
+// WaypointBinary returns the path of the gowaypoint binary, which is built once
+// for all tests in the process.
 func WaypointBinary(t testing.TB) string {
 	t.Helper()
 	builtBinary.Do(func() {
@@ -220,13 +237,16 @@ func WaypointBinary(t testing.TB) string {
 	return builtBinary.path
 }
 
-// Listen binds a port of the side's pod beside its HBONE port, for a collector.
+// Listen listens on a free port at the address of the side's pod, for an
+// auxiliary server such as a trace collector.
 func (s *Side) Listen() net.Listener { return s.ListenOn(0) }
 
-// ListenOn is Listen with a port of the caller's choice, for what is to look alike on both sides.
+// ListenOn is like [Side.Listen] but uses the given port, so that the port can
+// be the same on both sides.
 func (s *Side) ListenOn(port int) net.Listener {
 	s.t.Helper()
-	l, err := net.Listen("tcp", netip.AddrPortFrom(s.addr(2), uint16(port)).String()) //nolint:gosec // a port
+	// A port fits in uint16.
+	l, err := net.Listen("tcp", netip.AddrPortFrom(s.addr(2), uint16(port)).String())
 	testutil.NoError(s.t, err)
 	s.t.Cleanup(func() { _ = l.Close() })
 	return l

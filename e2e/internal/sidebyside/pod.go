@@ -16,12 +16,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// Pod is a destination: an HBONE terminator, and an application behind it.
+// A Pod is a destination workload. It terminates HBONE and passes each tunnel
+// to an application.
 type Pod struct {
 	side  *Side
 	serve func(*Side, *Conn)
 
-	// Refuse answers the next CONNECTs with this status rather than 200; 0: it does not.
+	// RejectStatus, if not zero, makes the pod reject CONNECT requests with
+	// this status instead of accepting them.
 	RejectStatus atomic.Int32
 }
 
@@ -35,7 +37,8 @@ func startPod(t testing.TB, s *Side, config *tls.Config, serve func(*Side, *Conn
 	return p
 }
 
-// ServeHBONE gives h the CONNECTs that come to l, until that is closed.
+// ServeHBONE accepts HBONE connections on l and passes their CONNECT requests
+// to h. It returns when l is closed.
 func ServeHBONE(l net.Listener, config *tls.Config, h http.Handler) {
 	for {
 		raw, err := l.Accept()
@@ -44,7 +47,7 @@ func ServeHBONE(l net.Listener, config *tls.Config, h http.Handler) {
 		}
 		go func() {
 			c := tls.Server(raw, config)
-			if c.Handshake() != nil { // the proxy's log tells
+			if c.Handshake() != nil { // the proxy logs the failure
 				_ = c.Close()
 				return
 			}
@@ -61,30 +64,32 @@ func (p *Pod) handleConnect(w http.ResponseWriter, r *http.Request) {
 	AcceptTunnel(w, r, func(c *Conn) { p.serve(p.side, c) })
 }
 
-// Conn is a tunnel as the application sees it: a connection of a proxy's.
+// A Conn is a tunnel from the proxy, as seen by the pod's application.
 type Conn struct {
 	*bufio.Reader
 	resetOnReturn bool
 
-	mu sync.Mutex          // held while something is written
-	w  http.ResponseWriter // nil: the tunnel has ended
+	mu sync.Mutex          // held during writes
+	w  http.ResponseWriter // nil after the tunnel has closed
 }
 
-// Accept answers a CONNECT with 200, and gives the tunnel to serve. It ends when serve returns.
+// AcceptTunnel responds to a CONNECT request with 200 and passes the tunnel to
+// serve. The tunnel is closed when serve returns.
 func AcceptTunnel(w http.ResponseWriter, r *http.Request, serve func(*Conn)) {
 	w.WriteHeader(http.StatusOK)
-	_ = http.NewResponseController(w).Flush() // an error shows in what follows
+	_ = http.NewResponseController(w).Flush() // an error surfaces in later I/O
 	c := &Conn{Reader: bufio.NewReader(r.Body), w: w}
 	serve(c)
 	c.mu.Lock()
 	c.w = nil
 	c.mu.Unlock()
 	if c.resetOnReturn {
-		panic(http.ErrAbortHandler) // net/http's way to reset a stream
+		panic(http.ErrAbortHandler) // makes net/http reset the stream
 	}
 }
 
-// Write sends at once. A server of package http2 still writes when it has returned: that gets an error, as on a closed connection.
+// Write writes b to the tunnel and flushes it. An http2.Server can still write
+// after ServeConn has returned. Such a write fails with net.ErrClosed.
 func (c *Conn) Write(b []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -98,10 +103,13 @@ func (c *Conn) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// Reset makes the tunnel end with a reset when the application returns.
+// Reset makes the pod reset the tunnel, instead of closing it normally, when
+// the application returns.
 func (c *Conn) Reset() { c.resetOnReturn = true }
 
-// Socket is the tunnel as servers of packages net/http and http2 want it. It ends when who serves it returns.
+// Socket returns the tunnel as a net.Conn for use by net/http and http2
+// servers. Closing that connection has no effect. The tunnel is closed when the
+// application returns.
 func (c *Conn) Socket() net.Conn { return netConnAdapter{c} }
 
 type netConnAdapter struct{ *Conn }
@@ -113,8 +121,10 @@ func (netConnAdapter) SetDeadline(time.Time) error      { return nil }
 func (netConnAdapter) SetReadDeadline(time.Time) error  { return nil }
 func (netConnAdapter) SetWriteDeadline(time.Time) error { return nil }
 
-// ServeHTTP1 answers HTTP/1.1 requests on the connection, one after the other, until the other side ends or f returns false. f gets
-// the request, whose body it may read; what it leaves is read after it.
+// ServeHTTP1 reads HTTP/1.1 requests from the tunnel and calls f for each,
+// until the peer closes the tunnel or f returns false. f writes the response
+// and may read the request body. Any unread part of the body is discarded
+// afterward.
 func (c *Conn) ServeHTTP1(f func(r *http.Request) bool) {
 	for {
 		r, err := http.ReadRequest(c.Reader)

@@ -21,7 +21,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 
-	// The types that the resources are made of: an Any in JSON can be read only if its type is known.
+	// Register the types that the resources contain. An Any can be parsed from
+	// JSON only if its type is registered.
 	_ "github.com/cncf/xds/go/udpa/type/v1"
 	_ "github.com/cncf/xds/go/xds/type/matcher/v3"
 	_ "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
@@ -51,7 +52,7 @@ import (
 	_ "istio.io/api/envoy/extensions/stats"
 )
 
-// Type URLs on the stream.
+// Type URLs of the xDS resources.
 const (
 	typeListener = "type.googleapis.com/envoy.config.listener.v3.Listener"
 	typeCluster  = "type.googleapis.com/envoy.config.cluster.v3.Cluster"
@@ -59,7 +60,8 @@ const (
 	typeWorkload = "type.googleapis.com/istio.workload.Workload"
 )
 
-// ControlPlane answers delta ADS with a set of resources, which [ControlPlane.Push] changes.
+// A ControlPlane is a delta ADS server for a set of resources.
+// [ControlPlane.Push] updates the set.
 type ControlPlane struct {
 	discoveryv3.UnimplementedAggregatedDiscoveryServiceServer
 	server *grpc.Server
@@ -69,13 +71,15 @@ type ControlPlane struct {
 	byType  map[string]*resourceSet
 	streams map[*adsStream]bool
 
-	// Rejected gets the NACKs of the proxy; one that is not read does not block.
+	// NACKs receives the type URL and the error message of each NACK from a
+	// proxy. A NACK is dropped if the channel is full.
 	NACKs chan string
-	// unanswered counts responses that no proxy has confirmed or refused yet.
+	// unackedCount is the number of responses that have been neither ACKed nor
+	// NACKed.
 	unackedCount atomic.Int64
 }
 
-// resourceSet is the resources of one type, in the order in which they came.
+// A resourceSet holds the resources of one type in insertion order.
 type resourceSet struct {
 	list  []*discoveryv3.Resource
 	index map[string]int
@@ -90,7 +94,7 @@ func (s *resourceSet) put(r *discoveryv3.Resource) {
 	s.list = append(s.list, r)
 }
 
-// Workload is a peer as istiod describes it.
+// A Workload describes a peer, as in istiod's workload discovery.
 type Workload struct {
 	Name           string
 	Address        netip.Addr
@@ -98,7 +102,9 @@ type Workload struct {
 	CanonicalName  string
 }
 
-// NewControlPlane serves r and the workloads in plaintext on a free port of 127.0.0.1 until Close.
+// NewControlPlane starts a control plane that serves r, the workloads and any
+// additional resources in more. It listens in plaintext on a free port of
+// 127.0.0.1 until it is closed.
 func NewControlPlane(r *Resources, workloads []Workload, more ...*discoveryv3.Resource) (*ControlPlane, error) {
 	all, err := r.ToXDS()
 	if err != nil {
@@ -107,7 +113,8 @@ func NewControlPlane(r *Resources, workloads []Workload, more ...*discoveryv3.Re
 	return startControlPlane(slices.Concat(workloadResources(workloads), all, more))
 }
 
-// Wire returns the resources as they are sent, in the order in which Envoy wants to hear of them.
+// ToXDS returns the resources as xDS messages, in the order that Envoy expects:
+// clusters, endpoints, listeners.
 func (r *Resources) ToXDS() (all []*discoveryv3.Resource, err error) {
 	for _, set := range []struct {
 		list []jsonObject
@@ -124,7 +131,7 @@ func (r *Resources) ToXDS() (all []*discoveryv3.Resource, err error) {
 	return all, nil
 }
 
-// serve starts a control plane with these resources.
+// startControlPlane starts a control plane that serves the resources in all.
 func startControlPlane(all []*discoveryv3.Resource) (*ControlPlane, error) {
 	p := &ControlPlane{byType: map[string]*resourceSet{}, streams: map[*adsStream]bool{}, NACKs: make(chan string, 16)}
 	for _, r := range all {
@@ -137,7 +144,7 @@ func startControlPlane(all []*discoveryv3.Resource) (*ControlPlane, error) {
 	p.addr = l.Addr().String()
 	p.server = grpc.NewServer()
 	discoveryv3.RegisterAggregatedDiscoveryServiceServer(p.server, p)
-	go func() { _ = p.server.Serve(l) }() // ends with Close
+	go func() { _ = p.server.Serve(l) }() // stopped by Close
 	return p, nil
 }
 
@@ -149,7 +156,8 @@ func (p *ControlPlane) put(r *discoveryv3.Resource) {
 	p.byType[url].put(r)
 }
 
-// resource makes a resource of a JSON object.
+// resourceFromJSON converts o to an xDS resource, whose name is the value of
+// nameField.
 func resourceFromJSON(o jsonObject, nameField string) (*discoveryv3.Resource, error) {
 	text, err := json.Marshal(o)
 	if err != nil {
@@ -173,28 +181,31 @@ func workloadResources(ws []Workload) []*discoveryv3.Resource {
 	return out
 }
 
-// Address is where the control plane listens.
+// Address returns the address that the control plane listens on.
 func (p *ControlPlane) Address() string { return p.addr }
 
-// Close ends it, and its streams.
+// Close stops the control plane and closes its streams.
 func (p *ControlPlane) Close() { p.server.Stop() }
 
-// Streams is the number of proxies that are connected.
+// StreamCount returns the number of connected proxies.
 func (p *ControlPlane) StreamCount() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return len(p.streams)
 }
 
-// Put puts a resource in force for those who ask for it from now on.
+// Put adds or replaces r without pushing it. Only proxies that subscribe to r
+// afterward receive it.
 func (p *ControlPlane) Put(r *discoveryv3.Resource) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.put(r)
 }
 
-// Push puts resources in force and sends them to all who are connected, one response for each run of one type. It returns when
-// the first byte was about to be sent: the responses were serialised before, which is no proxy's work.
+// Push adds or replaces the resources in rs and sends them to all connected
+// proxies, with one response for each run of resources of the same type. It
+// returns the time just before the first byte was sent. That time excludes
+// serialization, which is not the proxy's work.
 func (p *ControlPlane) Push(rs []*discoveryv3.Resource) (time.Time, error) { return p.push(rs, nil) }
 
 func (p *ControlPlane) push(rs []*discoveryv3.Resource, removed map[string][]string) (time.Time, error) {
@@ -233,13 +244,15 @@ func (p *ControlPlane) push(rs []*discoveryv3.Resource, removed map[string][]str
 	}
 }
 
-// Replace puts resources in force in the place of all that there were, and sends what has changed. What came first in all is sent first, and what is gone is
-// told last. The endpoints of a cluster that has changed come again, as from istiod: until then Envoy goes on with the old cluster.
+// Replace replaces the whole set of resources with all and pushes the
+// differences. Changed resources are sent in the order of all, and removals are
+// sent last. Like istiod, Replace resends the endpoints of a changed cluster,
+// because Envoy keeps using the old cluster until it receives them.
 func (p *ControlPlane) Replace(all []*discoveryv3.Resource) error {
 	var changed []*discoveryv3.Resource
 	kept := map[string]bool{}
 	removed := map[string][]string{}
-	clusters := map[string]bool{} // that have changed
+	clusters := map[string]bool{} // names of changed clusters
 	p.mu.Lock()
 	for _, r := range all {
 		url := r.GetResource().GetTypeUrl()
@@ -271,24 +284,27 @@ func (p *ControlPlane) Replace(all []*discoveryv3.Resource) error {
 	return err
 }
 
-// Settled tells whether every response that was sent has been answered.
+// IsSettled reports whether every response sent has been ACKed or NACKed.
 func (p *ControlPlane) IsSettled() bool { return p.unackedCount.Load() == 0 }
 
-// push is what a stream is to send of itself.
+// A pendingPush holds responses for a stream to send without a preceding
+// request.
 type pendingPush struct {
 	responses   []*discoveryv3.DeltaDiscoveryResponse
 	sendStarted chan time.Time
 }
 
-// stream is one proxy's.
+// An adsStream is the delta ADS stream of one proxy.
 type adsStream struct {
 	rpc    discoveryv3.AggregatedDiscoveryService_DeltaAggregatedResourcesServer
 	nonce  int
 	pushes chan pendingPush
 }
 
-// DeltaAggregatedResources answers each first request for a type, and each name that is subscribed to, with what there is.
-// Everything else is an ACK, or a NACK, which goes to Rejected.
+// DeltaAggregatedResources serves one delta ADS stream. It responds with the
+// current resources to the first request for each type and to every new
+// subscription. Any other request is an ACK or a NACK, and NACKs are sent to
+// p.NACKs.
 func (p *ControlPlane) DeltaAggregatedResources(
 	rpc discoveryv3.AggregatedDiscoveryService_DeltaAggregatedResourcesServer,
 ) error {
@@ -320,7 +336,7 @@ func (p *ControlPlane) DeltaAggregatedResources(
 	for {
 		select {
 		case err := <-ended:
-			if err == io.EOF { //nolint:errorlint // gRPC returns it bare
+			if err == io.EOF { //nolint:errorlint // gRPC does not wrap io.EOF
 				return nil
 			}
 			return err
@@ -350,7 +366,9 @@ func (p *ControlPlane) DeltaAggregatedResources(
 	}
 }
 
-// answer returns what a request asks for; nil: nothing.
+// responseFor returns a response with the resources that req subscribes to, or
+// nil if req adds no subscription. first is true for the stream's first request
+// of that type.
 func (p *ControlPlane) responseFor(
 	req *discoveryv3.DeltaDiscoveryRequest, first bool,
 ) *discoveryv3.DeltaDiscoveryResponse {
@@ -377,7 +395,8 @@ func (p *ControlPlane) responseFor(
 	return resp
 }
 
-// send serialises all responses, says when it begins to send them, and sends them.
+// send serializes all of rs and then sends them. If began is non-nil, it
+// receives the time at which sending starts.
 func (s *adsStream) send(p *ControlPlane, began chan<- time.Time, rs ...*discoveryv3.DeltaDiscoveryResponse) error {
 	var ready []*grpc.PreparedMsg
 	for _, r := range rs {
@@ -401,8 +420,10 @@ func (s *adsStream) send(p *ControlPlane, began chan<- time.Time, rs ...*discove
 	return nil
 }
 
-// marshal writes an istio.workload.Workload. There is no generated type in this module on purpose: istio.io/istio, which
-// other tests link, brings its own, and a process can hold a message name once.
+// marshal encodes w as an istio.workload.Workload message. This module
+// deliberately has no generated type for it, because other tests link
+// istio.io/istio, which has its own, and a process can register a message name
+// only once.
 func (w Workload) marshal(uid string) []byte {
 	var b []byte
 	text := func(field protowire.Number, v string) {

@@ -11,14 +11,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil/testpki"
 )
 
-// CA signs workload certificates of trust domain cluster.local. It lives as long as the process.
+// A CA issues workload certificates for the trust domain cluster.local. It
+// exists only in the memory of this process.
 type CA struct {
 	root    *testpki.Certificate
 	pool    *x509.CertPool
 	RootPEM []byte
 }
 
-// NewCA makes a new root.
+// NewCA returns a CA with a new self-signed root certificate.
 func NewCA() (*CA, error) {
 	template := testpki.CATemplate("")
 	template.Subject.Organization = []string{"cluster.local"}
@@ -27,26 +28,30 @@ func NewCA() (*CA, error) {
 	return &CA{root: root, pool: root.Pool(), RootPEM: root.PEM()}, nil
 }
 
-// Identity is a workload's certificate, as PEM for the proxies and as a value for us.
+// An Identity is a workload certificate and its key, both as PEM for the
+// proxies and as a tls.Certificate for test code.
 type Identity struct {
 	SPIFFE      string
-	CertPEM     []byte // the leaf; the root signed it
+	CertPEM     []byte // the leaf, signed directly by the root
 	KeyPEM      []byte
 	Certificate tls.Certificate
 
 	ca *CA
 }
 
-// Issue makes an identity spiffe://cluster.local/ns/<namespace>/sa/<account>. The key is P-256 for all, so that handshakes
-// cost the same everywhere.
+// Issue returns a new identity with the SPIFFE ID
+// spiffe://cluster.local/ns/<namespace>/sa/<account>. All keys are P-256, so
+// that every handshake has the same cost.
 func (ca *CA) Issue(namespace, account string) (*Identity, error) {
 	id := &url.URL{Scheme: "spiffe", Host: "cluster.local", Path: "/ns/" + namespace + "/sa/" + account}
 	c := ca.root.Issue(ca.template(0, id))
 	return &Identity{SPIFFE: id.String(), CertPEM: c.PEM(), KeyPEM: c.KeyPEM(), Certificate: c.TLS(), ca: ca}, nil
 }
 
-// TLS is the configuration of either side of an HBONE connection, with ztunnel's choices: TLS 1.3, h2, X25519 first, no
-// resumption, and a peer whose certificate the root has signed and that is peer, unless peer is empty.
+// TLSConfig returns a TLS configuration for either side of an HBONE connection.
+// Like ztunnel, it uses TLS 1.3 and ALPN h2, prefers X25519, and disables
+// session resumption. The peer's certificate must be signed by the CA. If peer
+// is not empty, the certificate must also have that SPIFFE ID.
 func (id *Identity) TLSConfig(peer string) *tls.Config {
 	return &tls.Config{
 		Certificates:                []tls.Certificate{id.Certificate},
@@ -57,7 +62,9 @@ func (id *Identity) TLSConfig(peer string) *tls.Config {
 		DynamicRecordSizingDisabled: true,
 		ClientAuth:                  tls.RequireAndVerifyClientCert,
 		ClientCAs:                   id.ca.pool,
-		InsecureSkipVerify:          true, //nolint:gosec // of the host name, which SPIFFE certificates lack; the chain is checked below
+		// SPIFFE certificates have no host name. VerifyConnection checks the
+		// chain.
+		InsecureSkipVerify: true,
 		VerifyConnection: func(s tls.ConnectionState) error {
 			if s.NegotiatedProtocol != "h2" {
 				return fmt.Errorf("the peer speaks %q, not h2", s.NegotiatedProtocol)
@@ -78,5 +85,6 @@ func (id *Identity) TLSConfig(peer string) *tls.Config {
 	}
 }
 
-// KeyPEM is the private key, for programs that make identities of their own.
+// KeyPEM returns the CA's private key, for programs that issue certificates
+// themselves.
 func (ca *CA) KeyPEM() ([]byte, error) { return ca.root.KeyPEM(), nil }

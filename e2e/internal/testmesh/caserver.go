@@ -16,8 +16,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil/testpki"
 )
 
-// Serve signs certificates for everybody who asks, as istiod does for those whose token it has checked, until l is closed. A real ztunnel gets
-// its own in no other way.
+// Serve runs Istio's certificate service on l until l is closed. Unlike istiod,
+// it signs every request without checking a token. It exists because a real
+// ztunnel cannot obtain its certificates in any other way.
 func (ca *CA) Serve(l net.Listener) error {
 	template := ca.template(0)
 	template.DNSNames = []string{"istiod.istio-system.svc"}

@@ -12,36 +12,39 @@ import (
 //go:embed testdata/waypoint.json
 var waypointTemplate string
 
-// HBONEPort is the one port of HBONE: the proxies dial it on the pod's address whatever the endpoint's port is.
+// HBONEPort is the standard HBONE port. The proxies dial it on the pod's
+// address, regardless of the endpoint's port.
 const HBONEPort = 15008
 
-// ServicePort is the service's port, and the pod's.
+// ServicePort is the port of both the service and its pod.
 const ServicePort = 8080
 
-// Config is what is left open in the configuration.
+// Config holds the variable parts of the waypoint's configuration.
 type Config struct {
-	// Listen is the address of the proxy's HBONE port.
+	// Listen is the IP address on which the proxy serves HBONE.
 	Listen netip.Addr
-	// VIP is the service's address. Nothing is sent to it: it is what clients name in CONNECT.
+	// VIP is the service's address. Clients name it in CONNECT requests, but no
+	// packets are sent to it.
 	VIP netip.Addr
-	// Pod is the address of the one endpoint, where HBONE has to be served.
+	// Pod is the address of the service's only endpoint. The caller must serve
+	// HBONE there.
 	Pod    netip.Addr
 	Policy Policy
-	// Port is what the service's port is declared as.
+	// Port is the declared protocol of the service's port.
 	Port      Port
 	Telemetry Telemetry
-	// Edit changes the resources before a proxy gets them; nil: they stay as istiod made them.
+	// Edit, if non-nil, modifies the resources before a proxy receives them.
 	Edit func(*Resources)
 }
 
-// Resources are xDS resources as JSON objects, each with its "@type".
+// Resources holds xDS resources as JSON objects, each with an "@type" member.
 type Resources struct {
 	Listeners []jsonObject `json:"listeners"`
 	Clusters  []jsonObject `json:"clusters"`
 	Endpoints []jsonObject `json:"endpoints"`
 }
 
-// Resources returns what istiod would send.
+// Resources returns the resources that istiod would send for c.
 func (c Config) Resources() (*Resources, error) {
 	rules, err := c.Policy.httpRules()
 	if err != nil {
@@ -65,19 +68,22 @@ func (c Config) Resources() (*Resources, error) {
 	return &r, nil
 }
 
-// Authority is what a client names in CONNECT.
+// Authority returns the authority that a client uses in CONNECT requests for
+// the service.
 func (c Config) Authority() string { return netip.AddrPortFrom(c.VIP, ServicePort).String() }
 
-// Address is where the proxy serves HBONE.
+// Address returns the address and port on which the proxy serves HBONE.
 func (c Config) Address() string { return netip.AddrPortFrom(c.Listen, HBONEPort).String() }
 
-// EachObject calls f for every JSON object of the listeners and clusters, parents first, for Config.Edit.
+// EachObject calls f for every JSON object in the listeners and clusters,
+// parents first. It is meant for use in [Config.Edit].
 func (r *Resources) EachObject(f func(o map[string]any)) {
 	walkObjects(r.Listeners, f)
 	walkObjects(r.Clusters, f)
 }
 
-// AddFilter puts an HTTP filter into the service's chain, before the one with that name.
+// AddFilter inserts an HTTP filter into the service's filter chain, ahead of
+// the filter whose name is before.
 func (r *Resources) AddFilter(before string, filter map[string]any) {
 	r.EachObject(func(o jsonObject) {
 		if o["stat_prefix"] != "inbound_0.0.0.0_8080;" {
@@ -90,14 +96,15 @@ func (r *Resources) AddFilter(before string, filter map[string]any) {
 	})
 }
 
-// AddGRPC adds a cluster of one gRPC server, in plaintext, for a filter that asks it.
+// AddGRPCCluster adds a cluster with a single plaintext gRPC server at the
+// address at, for use by a filter that calls an external service.
 func (r *Resources) AddGRPCCluster(name string, at netip.AddrPort) {
 	c := grpcCluster(name, at)
 	c["@type"] = typeCluster
 	r.Clusters = append(r.Clusters, c)
 }
 
-// walk calls f for every object below v, parents first.
+// walkObjects calls f for every JSON object in v, parents first.
 func walkObjects(v any, f func(jsonObject)) {
 	switch v := v.(type) {
 	case jsonObject:
@@ -116,7 +123,8 @@ func walkObjects(v any, f func(jsonObject)) {
 	}
 }
 
-// istioOnly tells whether a filter is compiled into Istio's Envoy only.
+// isIstioOnlyFilter reports whether filter exists only in Istio's build of
+// Envoy.
 func isIstioOnlyFilter(filter any) bool {
 	f, _ := filter.(jsonObject)
 	config, _ := f["typed_config"].(jsonObject)
@@ -131,12 +139,15 @@ func isIstioOnlyFilter(filter any) bool {
 	return false
 }
 
-// Stock makes r one that a stock Envoy takes from a [ControlPlane], its secrets too.
+// AdaptToStockEnvoy modifies r so that a stock Envoy accepts it from a
+// [ControlPlane]. Envoy then also fetches its secrets over ADS.
 func (r *Resources) AdaptToStockEnvoy() {
 	removeIstioExtensions(r, jsonObject{"ads": jsonObject{}, "resource_api_version": "V3"})
 }
 
-// withoutIstio takes out of r what a stock Envoy does not know. Secrets come from there; nil: they are static ones, of which a name alone is enough.
+// removeIstioExtensions removes from r the extensions that a stock Envoy does
+// not support. secrets is the config source for SDS secrets. If it is nil, the
+// secrets are static and are referenced only by name.
 func removeIstioExtensions(r *Resources, secrets jsonObject) {
 	for _, root := range []any{r.Listeners, r.Clusters} {
 		walkObjects(root, func(o jsonObject) {
@@ -157,7 +168,8 @@ func removeIstioExtensions(r *Resources, secrets jsonObject) {
 	}
 }
 
-// Envoy makes a bootstrap for a stock Envoy out of r, which is not to be used afterwards. id is the proxy's identity.
+// EnvoyBootstrap converts r to a static bootstrap for a stock Envoy with the
+// identity id. It modifies r, which must not be used afterward.
 func EnvoyBootstrap(r *Resources, id *Identity) ([]byte, error) {
 	removeIstioExtensions(r, nil)
 	if err := inlineEndpoints(r); err != nil {
@@ -190,7 +202,8 @@ func staticSecrets(id *Identity) []any {
 	}
 }
 
-// inlineEndpoints makes static clusters of those that would get their endpoints by EDS.
+// inlineEndpoints converts the EDS clusters in r to static clusters with inline
+// endpoints.
 func inlineEndpoints(r *Resources) error {
 	byName := map[any]jsonObject{}
 	for _, e := range r.Endpoints {
@@ -203,7 +216,7 @@ func inlineEndpoints(r *Resources) error {
 		}
 		config, _ := c["eds_cluster_config"].(jsonObject)
 		if source, _ := config["eds_config"].(jsonObject); source["path_config_source"] != nil {
-			continue // Envoy reads these endpoints from a file.
+			continue // Envoy reads these endpoints from a file
 		}
 		assignment, ok := byName[config["service_name"]]
 		if !ok {
@@ -214,7 +227,7 @@ func inlineEndpoints(r *Resources) error {
 	}
 	for _, list := range [][]jsonObject{r.Clusters, r.Listeners} {
 		for _, o := range list {
-			delete(o, "@type") // in a bootstrap the place says the type
+			delete(o, "@type") // implied by the position in a bootstrap
 		}
 	}
 	return nil

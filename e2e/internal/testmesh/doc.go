@@ -1,14 +1,22 @@
-// Package mesh is what stands around the proxies of a measurement: certificates, and one configuration in two forms.
+// Package testmesh provides the environment of a proxy under test:
+// certificates, and one configuration in a form for each proxy.
 //
-// testdata/waypoint.json is what a real istiod sends a waypoint that serves one HTTP service (helloworld, port 8080, one pod that
-// speaks HBONE), with addresses and policy left open. [Config.Resources] fills these in. What it sends for a port of another protocol ([Port]),
-// and with an access log or a tracer ([Telemetry]), comes from the same istiod.
+// testdata/waypoint.json is the configuration that a real istiod sends to a
+// waypoint with one HTTP service (helloworld, port 8080, one HBONE pod). It has
+// placeholders for the addresses and the policy, which [Config.Resources] fills
+// in. The variants for other port protocols ([Port]) and for access logs and
+// tracing ([Telemetry]) were captured from the same istiod.
 //
-//   - A gowaypoint gets the resources as they are, over delta ADS from a [ControlPlane], with the workloads of client and pod
-//     beside them.
-//   - A stock Envoy cannot have all of it, so [Envoy] makes a static bootstrap: Istio's own filters (istio.stats, peer
-//     metadata) are left out, the filter state factory istio.hashable_string, which is Istio's too, becomes envoy.string, secrets
-//     come from the bootstrap instead of SDS, and endpoints are part of their cluster.
+// The two proxies receive the configuration differently:
 //
-// So Envoy has less to do than in a real waypoint (no metrics by peer, no peer look-up) and comparisons are in its favour.
+//   - gowaypoint receives the unmodified resources over delta ADS from a
+//     [ControlPlane], together with the workloads of the client and the pod.
+//   - A stock Envoy does not support all of the resources, so [EnvoyBootstrap]
+//     converts them to a static bootstrap. It omits Istio's own filters
+//     (istio.stats and peer metadata), replaces Istio's filter state factory
+//     istio.hashable_string with envoy.string, uses static secrets instead of
+//     SDS, and inlines the endpoints in their clusters.
+//
+// Envoy therefore does less work than in a real waypoint (no per-peer metrics
+// and no peer lookup), and comparisons are biased in its favor.
 package testmesh

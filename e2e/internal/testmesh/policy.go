@@ -6,26 +6,34 @@ import (
 	"fmt"
 )
 
-// Policy is what the service's AuthorizationPolicies (action ALLOW) say. Requests of the client ("default/client") with one
-// method pass, those with another method do not.
+// Policy describes the service's ALLOW AuthorizationPolicies. They allow
+// requests from the client "default/client" with one method, and deny requests
+// with any other method.
 type Policy struct {
-	// Method that passes; "": GET.
+	// Method is the allowed method. The default is GET.
 	Method string
-	// Count of policies; 0: 1. Only the last one matches; those before it name other paths and, with Principal, other clients.
+	// Count is the number of policies; zero means one. Only the last policy
+	// matches. The earlier ones name other paths and, with MatchPrincipal,
+	// other clients.
 	Count int
-	// Templates makes the paths of the others templates that differ in the middle ("/{*}/cart-00017/{*}"): no index finds the
-	// few of them that may match, so they have to be tried one by one. Such a path as [TemplatePath] takes part of the way.
+	// UsePathTemplates gives the non-matching policies path templates that
+	// differ in a middle segment, such as "/{*}/cart-00017/{*}". No index can
+	// narrow these down, so they must be evaluated one by one. A path such as
+	// [TemplatePath] partially matches each of them.
 	UsePathTemplates bool
-	// Principal makes the rules name the client's identity besides the method.
+	// MatchPrincipal makes the rules match the client's identity in addition to
+	// the method.
 	MatchPrincipal bool
 }
 
-// ClientSPIFFE is whom [Policy] lets in.
+// ClientSPIFFE is the SPIFFE ID of the client that a [Policy] allows.
 const ClientSPIFFE = "spiffe://cluster.local/ns/default/sa/client"
 
 type jsonObject = map[string]any
 
-// rules is the RBAC that istiod makes of the policies for HTTP: one entry for each rule, in each dimension an "and" of "or"s.
+// httpRules returns, as JSON, the RBAC rules that istiod generates from p for
+// an HTTP port. There is one RBAC policy per rule, whose permissions and
+// principals are each an AND of ORs.
 func (p Policy) httpRules() ([]byte, error) {
 	return p.encode(func(i int, last bool) []any {
 		allOf := []any{
@@ -43,7 +51,9 @@ func (p Policy) httpRules() ([]byte, error) {
 	})
 }
 
-// tcpRules is the RBAC for a TCP port. A rule about methods or paths is left out there, so without Principal nobody is let in.
+// tcpRules returns, as JSON, the RBAC rules for a TCP port. Rules on methods or
+// paths are omitted for TCP, so all clients are denied unless MatchPrincipal is
+// set.
 func (p Policy) tcpRules() ([]byte, error) {
 	if !p.MatchPrincipal {
 		return []byte("{}"), nil
@@ -74,10 +84,12 @@ func (p Policy) encode(permissions func(i int, last bool) []any) ([]byte, error)
 	return json.Marshal(jsonObject{"policies": policies})
 }
 
-// TemplatePath is a path that looks like those of [Policy.Templates].
+// TemplatePath is a request path that resembles the templates of
+// [Policy.UsePathTemplates] but matches none of them.
 const TemplatePath = "/shop/cart-items/7"
 
-// elsewhere is a rule about a path that nobody asks for.
+// unmatchedPathRule returns the path rule of the i-th policy, which no request
+// matches.
 func (p Policy) unmatchedPathRule(i int) jsonObject {
 	if !p.UsePathTemplates {
 		return jsonObject{"url_path": jsonObject{"path": jsonObject{"exact": fmt.Sprintf("/elsewhere/%d", i)}}}

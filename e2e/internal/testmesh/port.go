@@ -10,21 +10,25 @@ import (
 //go:embed testdata/tcp-chain.json
 var tcpChainTemplate string
 
-// Port is the protocol that a service's port is declared as, by its name or appProtocol.
+// Port is the protocol of a service's port, as declared by its name or
+// appProtocol.
 type Port int
 
 const (
-	// HTTP is what testdata/waypoint.json has. The pod gets HTTP/1.1.
+	// HTTP is the protocol that testdata/waypoint.json uses. The pod receives
+	// HTTP/1.1.
 	HTTP Port = iota
-	// HTTP2 is a port that is declared as http2 or grpc; the two make no difference to a waypoint. The client may speak either
-	// version, the pod gets HTTP/2.
+	// HTTP2 is a port declared as http2 or grpc, which a waypoint treats alike.
+	// The client may use either HTTP version, and the pod receives HTTP/2.
 	HTTP2
-	// TCP is a port without HTTP: a network RBAC filter and a TCP proxy (testdata/tcp-chain.json). Of a policy only the client
-	// counts; [Policy.Method] can say nothing about it.
+	// TCP is a port without HTTP. Its filter chain has a network RBAC filter
+	// and a TCP proxy (testdata/tcp-chain.json). A policy can match only the
+	// client's identity, so [Policy.Method] has no effect.
 	TCP
 )
 
-// name puts the port's protocol into the names of chains and clusters.
+// renameResources returns the JSON string resources with the protocol of p in
+// the names of its filter chains and clusters.
 func (p Port) renameResources(resources string) string {
 	if p == TCP {
 		return strings.NewReplacer("|8080|http|", "|8080|tcp|", `"subset": "http"`,
@@ -33,7 +37,8 @@ func (p Port) renameResources(resources string) string {
 	return resources
 }
 
-// declare changes what istiod sends for an HTTP port into what it sends for another one.
+// applyProtocol converts r from the resources that istiod sends for an HTTP
+// port to those that it sends for protocol p.
 func (p Port) applyProtocol(r *Resources, policy Policy) error {
 	switch p {
 	case HTTP2:

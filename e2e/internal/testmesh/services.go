@@ -17,55 +17,65 @@ import (
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 )
 
-// Services is the configuration of a waypoint that serves many services with one HTTP port each. What istiod sends for one of
-// them, it sends for each: a filter chain, a range of the matcher, a cluster, its endpoints, and the pod as a workload. e2e/fake
-// compares that with a real istiod's.
+// Services is the configuration of a waypoint that serves many services with
+// one HTTP port each. Every service gets the resources that istiod sends for a
+// single service: a filter chain, a range in the filter chain matcher, a
+// cluster, its endpoints, and a workload for the pod. A test in e2e/fake
+// compares the result with the output of a real istiod.
 type Services struct {
 	Config
-	// Count is how many there are; at most [MaxServices].
+	// Count is the number of services, at most [MaxServices].
 	Count int
-	// Pod returns the address of a service's one pod.
+	// PodAddr returns the address of a service's only pod.
 	PodAddr func(service int) netip.Addr
-	// Vanilla leaves out what a stock Envoy does not know; see [Envoy].
+	// StockEnvoy omits the extensions that a stock Envoy does not support; see
+	// [EnvoyBootstrap].
 	StockEnvoy bool
 }
 
-// MaxServices is bounded by names of one length, and by the addresses of 10.96.0.0/12.
+// MaxServices is the maximum number of services. All service names must have
+// the same length, and all addresses must fit in 10.96.0.0/12.
 const MaxServices = 100_000
 
-// template is the name in testdata/waypoint.json. Names of services are as long, so that they can be exchanged within serialised
-// messages: to make each of 10,000 chains of JSON takes longer than to measure it.
+// templateServiceName is the service name in testdata/waypoint.json. Generated
+// names have the same length, so that they can be substituted in serialized
+// messages. Building 10,000 filter chains from JSON would take longer than the
+// measurement itself.
 const templateServiceName = "helloworld"
 
-// ServiceName is the name of a service in namespace default.
+// ServiceName returns the name of service i, which is in the namespace default.
 func ServiceName(i int) string { return fmt.Sprintf("hello%05d", i) }
 
-// ServiceVIP is the address of a service.
+// ServiceVIP returns the virtual IP address of service i.
 func ServiceVIP(i int) netip.Addr {
 	n := uint32(10<<24|97<<16) +
-		uint32(i) //nolint:gosec // at most MaxServices
-	return netip.AddrFrom4([4]byte{byte(n >> 24), byte(n >> 16), byte(n >> 8), byte(n)}) //nolint:gosec // its bytes
+		uint32(i) // i is at most MaxServices
+	// Truncation is intended.
+	return netip.AddrFrom4([4]byte{byte(n >> 24), byte(n >> 16), byte(n >> 8), byte(n)})
 }
 
 func withServiceName(b []byte, i int) []byte {
 	return bytes.ReplaceAll(b, []byte(templateServiceName), []byte(ServiceName(i)))
 }
 
-// parts is what one service adds, serialised, under the template's name.
+// A serviceTemplate holds the resources of a single service named
+// templateServiceName, from which the resources of all services are derived.
 type serviceTemplate struct {
 	services        Services
 	sharedResources []*discoveryv3.Resource
-	mainListener    *listenerv3.Listener // without its chains
-	ipMatcher       *matcherv3.IPMatcher // one range
+	mainListener    *listenerv3.Listener // main_internal without filter chains
+	ipMatcher       *matcherv3.IPMatcher // has a single range
 	filterChain     []byte
 	cluster         *discoveryv3.Resource
 	endpoint        jsonObject
 }
 
-// Many is a set of resources for many services, of which some can be made again.
+// ServiceResources generates the xDS resources for many services. The resources
+// of each service can be regenerated individually.
 type ServiceResources struct{ serviceTemplate }
 
-// Resources takes the template apart.
+// Resources splits the single-service configuration into templates and returns
+// a generator for the resources of s.
 func (s Services) Resources() (*ServiceResources, error) {
 	r, err := s.Config.Resources()
 	if err != nil {
@@ -113,12 +123,12 @@ func (s Services) Resources() (*ServiceResources, error) {
 		m.ipMatcher)
 }
 
-// wire serialises as istiod does.
+// marshalDeterministic serializes m deterministically, as istiod does.
 func marshalDeterministic(m proto.Message) ([]byte, error) {
 	return proto.MarshalOptions{Deterministic: true}.Marshal(m)
 }
 
-// Listener is main_internal with the services from 0 to count-1.
+// Listener returns the listener main_internal with services 0 through count-1.
 func (m *ServiceResources) Listener(count int) (*discoveryv3.Resource, error) {
 	one := m.ipMatcher.GetRangeMatchers()[0]
 	ranges := &matcherv3.IPMatcher{}
@@ -153,7 +163,7 @@ func (m *ServiceResources) Listener(count int) (*discoveryv3.Resource, error) {
 	return &discoveryv3.Resource{Name: l.GetName(), Resource: &anypb.Any{TypeUrl: typeListener, Value: value}}, nil
 }
 
-// Cluster is the cluster of a service.
+// Cluster returns the cluster of service i.
 func (m *ServiceResources) Cluster(i int) *discoveryv3.Resource {
 	return &discoveryv3.Resource{
 		Name:     strings.ReplaceAll(m.cluster.GetName(), templateServiceName, ServiceName(i)),
@@ -161,7 +171,7 @@ func (m *ServiceResources) Cluster(i int) *discoveryv3.Resource {
 	}
 }
 
-// Clusters are those of the services from 0 to count-1.
+// Clusters returns the clusters of services 0 through count-1.
 func (m *ServiceResources) Clusters(count int) []*discoveryv3.Resource {
 	out := make([]*discoveryv3.Resource, count)
 	for i := range out {
@@ -170,7 +180,8 @@ func (m *ServiceResources) Clusters(count int) []*discoveryv3.Resource {
 	return out
 }
 
-// Endpoints is the assignment of a service, with its pod at an address.
+// Endpoints returns the load assignment of service i, with a single endpoint at
+// the address pod.
 func (m *ServiceResources) Endpoints(i int, pod netip.Addr) (*discoveryv3.Resource, error) {
 	text, err := json.Marshal(m.endpoint)
 	if err != nil {
@@ -186,7 +197,7 @@ func (m *ServiceResources) Endpoints(i int, pod netip.Addr) (*discoveryv3.Resour
 	return &discoveryv3.Resource{Name: strings.ReplaceAll(name, templateServiceName, ServiceName(i)), Resource: &a}, nil
 }
 
-// Workload is the pod of a service.
+// Workload returns the workload for the pod of service i.
 func (m *ServiceResources) Workload(i int) Workload {
 	name := ServiceName(i)
 	return Workload{
@@ -194,7 +205,8 @@ func (m *ServiceResources) Workload(i int) Workload {
 	}
 }
 
-// ControlPlane serves it all, and other workloads beside the pods.
+// StartControlPlane starts a control plane that serves the resources of all
+// services, the workloads of their pods, and the workloads in others.
 func (m *ServiceResources) StartControlPlane(others ...Workload) (*ControlPlane, error) {
 	n := m.services.Count
 	if n > MaxServices {
@@ -204,7 +216,7 @@ func (m *ServiceResources) StartControlPlane(others ...Workload) (*ControlPlane,
 	if err != nil {
 		return nil, err
 	}
-	all := append(m.sharedResources, l) //nolint:gocritic // m.fixed is not used again
+	all := append(m.sharedResources, l) //nolint:gocritic // m.sharedResources is not used again
 	all = append(all, m.Clusters(n)...)
 	for i := range n {
 		e, err := m.Endpoints(i, m.services.PodAddr(i))
@@ -217,8 +229,10 @@ func (m *ServiceResources) StartControlPlane(others ...Workload) (*ControlPlane,
 	return startControlPlane(append(all, workloadResources(others)...))
 }
 
-// Add is what istiod pushes when service i is new, of services from 0 to i: all of the services' clusters, the whole of
-// main_internal, the pod as a workload. The endpoints are asked for.
+// PrepareAdd returns the resources that istiod pushes when service i is added
+// to services 0 through i-1: the clusters of all services, all of
+// main_internal, and the new pod's workload. The new endpoints are not part of
+// the push. PrepareAdd stores them in p, where the proxy subscribes to them.
 func (m *ServiceResources) PrepareAdd(p *ControlPlane, i int) ([]*discoveryv3.Resource, error) {
 	e, err := m.Endpoints(i, m.services.PodAddr(i))
 	if err != nil {
@@ -232,8 +246,10 @@ func (m *ServiceResources) PrepareAdd(p *ControlPlane, i int) ([]*discoveryv3.Re
 	return append(append(m.Clusters(i+1), l), workloadResources([]Workload{m.Workload(i)})...), nil
 }
 
-// EnvoyADS makes a bootstrap for a stock Envoy that gets listeners, clusters and endpoints from a control plane, whose resources
-// must be vanilla ones. id is the proxy's identity.
+// EnvoyADSBootstrap returns a bootstrap for a stock Envoy with the identity id
+// that fetches listeners, clusters and endpoints from the control plane at the
+// address control. The control plane's resources must not use Istio's
+// extensions.
 func EnvoyADSBootstrap(control string, id *Identity) ([]byte, error) {
 	at, err := netip.ParseAddrPort(control)
 	if err != nil {
@@ -257,7 +273,8 @@ func EnvoyADSBootstrap(control string, id *Identity) ([]byte, error) {
 	})
 }
 
-// grpcCluster is a cluster of one server, in plaintext.
+// grpcCluster returns a static HTTP/2 cluster with a single plaintext server at
+// the address at.
 func grpcCluster(name string, at netip.AddrPort) jsonObject {
 	return jsonObject{
 		"name": name, "type": "STATIC", "connect_timeout": "5s",

@@ -9,8 +9,10 @@ import (
 	"strings"
 )
 
-// telemetry is what istiod adds for accessLogFile: /dev/stdout in the default format, and for a Zipkin provider with all requests
-// sampled: the loggers of each place, and the tracer with its cluster.
+// telemetryTemplate holds the configuration that istiod adds for
+// "accessLogFile: /dev/stdout" with the default format, and for a Zipkin
+// provider that samples all requests. It contains the access loggers for each
+// location, and the tracer with its cluster.
 //
 //go:embed testdata/telemetry.json
 var telemetryTemplate string
@@ -18,19 +20,24 @@ var telemetryTemplate string
 // CollectorPort is the port of the Zipkin collector.
 const CollectorPort = 9411
 
-// Telemetry is what the mesh's Telemetry resources and MeshConfig ask for beside the metrics.
+// Telemetry describes the settings of the mesh's Telemetry resources and
+// MeshConfig. The zero value enables only metrics.
 type Telemetry struct {
-	// AccessLog writes a line for each request to standard output, in Istio's default format.
+	// AccessLog makes the proxy write a line for each request to standard
+	// output, in Istio's default format.
 	AccessLog bool
-	// Collector gets a span of each request, in Zipkin's JSON on CollectorPort; not valid: there is no tracer.
+	// Collector is the address of a Zipkin collector that receives spans as
+	// JSON on CollectorPort. If it is the zero Addr, no tracer is configured.
 	Collector netip.Addr
-	// Sampled is the percentage of requests that have a span; 0: all of them.
+	// SamplePercent is the percentage of requests that are traced. Zero means
+	// all requests.
 	SamplePercent float64
-	// Silent takes the metrics away.
+	// DisableMetrics removes the istio.stats filters.
 	DisableMetrics bool
 }
 
-// Percent is the percentage of requests that have a span, if there is a collector.
+// EffectiveSamplePercent returns the percentage of requests that are traced if
+// a collector is configured.
 func (t Telemetry) EffectiveSamplePercent() float64 {
 	if t.SamplePercent == 0 {
 		return 100
@@ -38,7 +45,8 @@ func (t Telemetry) EffectiveSamplePercent() float64 {
 	return t.SamplePercent
 }
 
-// add changes resources without telemetry into what istiod sends with it.
+// apply converts r, which must have the default telemetry, to the resources
+// that istiod sends for the settings in t.
 func (t Telemetry) apply(r *Resources) error {
 	var parts struct {
 		AccessLog struct{ Request, Listener, Terminate, Originate []any } `json:"access_log"`

@@ -1,6 +1,7 @@
-// Package zipkin runs a real Zipkin server, as people put it beside a mesh, with its spans in memory.
+// Package zipkin runs a real Zipkin server, like one deployed with a mesh, that
+// stores its spans in memory.
 //
-//	server, err := zipkin.Start(ctx) // the first time of all it installs what it needs, see [Jar]
+//	server, err := zipkin.Start(ctx) // installs Zipkin on first use; see Jar
 //	defer server.Stop()
 //	http.Get(server.URL + "/api/v2/services")
 package zipkin

@@ -13,10 +13,13 @@ import (
 	"path/filepath"
 )
 
-// Version of Zipkin: the newest at the time of writing. It needs Java 17.
+// Version is the Zipkin version that is used. It was the latest release when it
+// was pinned, and it requires Java 17.
 const Version = "3.6.1"
 
-// sum is the SHA-256 of the jar. Maven checks what the repository says of a file; this checks that it still says what it did.
+// jarChecksum is the pinned SHA-256 checksum of the jar. Maven verifies a file
+// only against the repository's checksum. Pinning detects a change in the
+// repository.
 const jarChecksum = "981b1de6139b4f8f787a909c308028732f9713ae5284353d2a5aa404d1094775"
 
 const jarName = "zipkin-server-" + Version + "-slim.jar"
@@ -38,17 +41,17 @@ func Jar(ctx context.Context) (string, error) {
 	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
 		return path, err
 	}
-	if err := os.MkdirAll(dir, 0o755); err != nil { //nolint:gosec // a public program
+	if err := os.MkdirAll(dir, 0o755); err != nil { // the jar is public
 		return "", err
 	}
 	tmp, err := os.MkdirTemp(dir, "download-")
 	if err != nil {
 		return "", err
 	}
-	defer func() { _ = os.RemoveAll(tmp) }() // what stays is in the cache, where a later run finds it
+	defer func() { _ = os.RemoveAll(tmp) }() // best-effort cleanup within the cache
 	artifact := "io.zipkin:zipkin-server:" + Version + ":jar:slim"
 	out, err := exec.CommandContext(ctx, "mvn", "-B", "-q", "dependency:copy", "-Dartifact="+artifact,
-		"-DoutputDirectory="+tmp, //nolint:gosec // fixed arguments
+		"-DoutputDirectory="+tmp, // fixed arguments
 		"-Dmaven.repo.local="+filepath.Join(tmp, "repository")).CombinedOutput()
 	if err != nil {
 		return "", fmt.Errorf("maven does not get %s: %w\n%s", artifact, err, out)
@@ -60,11 +63,11 @@ func Jar(ctx context.Context) (string, error) {
 }
 
 func verifyChecksum(path string) error {
-	f, err := os.Open(path) //nolint:gosec // our own download
+	f, err := os.Open(path) // the file was just downloaded
 	if err != nil {
 		return err
 	}
-	defer func() { _ = f.Close() }() // read only
+	defer func() { _ = f.Close() }() // read-only
 	h := sha256.New()
 	if _, err := io.Copy(h, f); err != nil {
 		return err

@@ -12,9 +12,9 @@ import (
 	"time"
 )
 
-// Server is a running server. Stop ends it.
+// A Server is a running Zipkin server. Call [Server.Stop] to stop it.
 type Server struct {
-	// URL is http://127.0.0.1:port.
+	// URL is the server's base URL, in the form http://127.0.0.1:port.
 	URL string
 
 	cmd    *exec.Cmd
@@ -24,7 +24,8 @@ type Server struct {
 
 var readyLinePattern = regexp.MustCompile(`Serving HTTP at \S+ - (http://\S+?)/\s`)
 
-// Start runs a server on a free port of 127.0.0.1 and returns when it answers, ten seconds later on a small machine.
+// Start runs a Zipkin server on a free port of 127.0.0.1 and returns when it is
+// serving. That takes about ten seconds on a small machine.
 func Start(ctx context.Context) (*Server, error) {
 	jar, err := Jar(ctx)
 	if err != nil {
@@ -35,26 +36,27 @@ func Start(ctx context.Context) (*Server, error) {
 		return nil, err
 	}
 	path := filepath.Join(s.dir, "log")
-	log, err := os.Create(path) //nolint:gosec // our own
+	log, err := os.Create(path) // the path is in a temporary directory
 	if err != nil {
 		return nil, errors.Join(err, os.RemoveAll(s.dir))
 	}
-	defer func() { _ = log.Close() }()       // the child has its own
-	s.cmd = exec.Command("java", "-Xmx256m", //nolint:gosec,noctx // it outlives ctx; Stop ends it
-		"-XX:TieredStopAtLevel=1", "-jar", jar, // most of its time is the start: no code is worth optimising
-		"--armeria.ports[0].ip=127.0.0.1") // and the port is a free one
+	defer func() { _ = log.Close() }()       // the child has a copy of the descriptor
+	s.cmd = exec.Command("java", "-Xmx256m", // outlives ctx and is ended by Stop
+		"-XX:TieredStopAtLevel=1", "-jar", jar, // startup dominates, so skip JIT optimization
+		"--armeria.ports[0].ip=127.0.0.1") // Zipkin picks a free port
 	s.cmd.Env = append(os.Environ(), "SELF_TRACING_ENABLED=false", "STORAGE_TYPE=mem")
 	s.cmd.Stdout, s.cmd.Stderr = log, log
-	s.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} // it does not outlive a test that was killed
+	// Exit if the test process is killed.
+	s.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := s.cmd.Start(); err != nil {
 		return nil, errors.Join(err, os.RemoveAll(s.dir))
 	}
 	go func() {
-		_ = s.cmd.Wait() // it was killed, or the log says why
+		_ = s.cmd.Wait() // killed by Stop, or the log has the cause
 		close(s.exited)
 	}()
 	for {
-		text, err := os.ReadFile(path) //nolint:gosec // our own
+		text, err := os.ReadFile(path) // the path is in a temporary directory
 		if err == nil {
 			if found := readyLinePattern.FindSubmatch(append(text, ' ')); found != nil {
 				s.URL = string(found[1])
@@ -74,9 +76,10 @@ func Start(ctx context.Context) (*Server, error) {
 	}
 }
 
-// Stop kills the server: it has nothing to lose.
+// Stop kills the server, which has no state worth saving, and removes its
+// files.
 func (s *Server) Stop() {
-	_ = s.cmd.Process.Kill() // it may have ended
+	_ = s.cmd.Process.Kill() // the server may have exited
 	<-s.exited
-	_ = os.RemoveAll(s.dir) // the system cleans its temporary directory
+	_ = os.RemoveAll(s.dir) // the OS cleans up if this fails
 }

@@ -16,8 +16,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/lab/netns"
 )
 
-// Client is a pod that sends to one service through a waypoint, with a real ztunnel of its own and no control plane. Its network leads nowhere: what
-// ztunnel sends to the waypoint is carried out of it by this process.
+// A Client is a pod that sends traffic to one service through a waypoint. It
+// has a real ztunnel and no control plane. Its network namespace is isolated,
+// and the test process relays ztunnel's connections to the waypoint.
 type Client struct {
 	*netns.Namespace
 	ztunnel   *Process
@@ -26,7 +27,8 @@ type Client struct {
 	serving   sync.WaitGroup
 }
 
-// Addresses inside of a client's namespace. ztunnel has port 15008 there, so the waypoint has another.
+// These are the addresses inside a client's network namespace. ztunnel listens
+// on port 15008 there, so the waypoint uses another port.
 var (
 	clientIP     = netip.MustParsePrefix("10.244.0.10/16")
 	waypointIP   = netip.MustParseAddr("10.244.0.3")
@@ -34,7 +36,8 @@ var (
 	waypointPort = uint16(15009)
 )
 
-// local tells ztunnel what istiod would: the client, the waypoint, and a service that has it.
+// localConfigTemplate is the ztunnel configuration that replaces istiod. It
+// defines the client, the waypoint, and a service that uses the waypoint.
 const localConfigTemplate = `
 workloads:
 - {uid: Kubernetes//Pod/default/client-1, name: client-1, namespace: default, trustDomain: cluster.local, serviceAccount: client, workloadIps: [%[1]s], protocol: HBONE, node: lab, services: {}}
@@ -48,7 +51,9 @@ services:
   waypoint: {destination: /%[2]s, hboneMtlsPort: %[5]d}
 `
 
-// NewClient starts a client of the service at a VIP, whose waypoint listens on an address of this machine. It needs root.
+// NewClient starts a client for the service with the given virtual address.
+// waypoint is the address on the host at which the service's waypoint listens.
+// NewClient requires root.
 func NewClient(
 	ctx context.Context, binary string, ca *testmesh.CA, service netip.AddrPort, waypoint string,
 ) (c *Client, err error) {
@@ -77,7 +82,8 @@ func NewClient(
 	if err != nil {
 		return c, err
 	}
-	c.serving.Go(func() { _ = ca.Serve(certificates) }) // ends with Close; ztunnel says what it lacks
+	// Runs until Close; ztunnel logs any failure.
+	c.serving.Go(func() { _ = ca.Serve(certificates) })
 	out, err := c.listen(netip.AddrPortFrom(waypointIP, waypointPort))
 	if err != nil {
 		return c, err
@@ -102,43 +108,45 @@ func (c *Client) listen(a netip.AddrPort) (net.Listener, error) {
 	return l, err
 }
 
-// carry takes connections out of the namespace.
+// relay forwards the connections that l accepts inside the namespace to the
+// address target outside it.
 func (c *Client) relay(l net.Listener, target string) {
 	for {
 		in, err := l.Accept()
 		if err != nil {
-			return // closed
+			return // the listener was closed
 		}
 		c.serving.Go(func() {
 			out, err := net.Dial("tcp", target)
 			if err != nil {
-				_ = in.Close() // as the waypoint, if it is not there
+				_ = in.Close() // behave like an unreachable waypoint
 				return
 			}
 			var up sync.WaitGroup
-			up.Go(func() { _, _ = io.Copy(out, in); _ = out.(*net.TCPConn).CloseWrite() }) // either may have gone
+			// Either side may have closed.
+			up.Go(func() { _, _ = io.Copy(out, in); _ = out.(*net.TCPConn).CloseWrite() })
 			_, _ = io.Copy(in, out)
-			_ = in.(*net.TCPConn).CloseWrite() // as above
+			_ = in.(*net.TCPConn).CloseWrite() // either side may have closed
 			up.Wait()
-			_, _ = in.Close(), out.Close() // both ways have ended
+			_, _ = in.Close(), out.Close() // both directions have finished
 		})
 	}
 }
 
-// Log is what ztunnel has printed.
+// Log returns the output that ztunnel has written so far.
 func (c *Client) Log() string { return c.ztunnel.Log() }
 
-// Close ends it all.
+// Close stops ztunnel and releases the client's listeners, namespace and files.
 func (c *Client) Close() {
 	if c.ztunnel != nil {
 		c.ztunnel.Stop()
 	}
 	for _, l := range c.listeners {
-		_ = l.Close() // ends who serves it
+		_ = l.Close() // stops the goroutine that serves l
 	}
 	c.serving.Wait()
 	if c.Namespace != nil {
-		_ = c.Namespace.Close() // the kernel takes it away
+		_ = c.Namespace.Close() // the kernel removes the namespace
 	}
-	_ = os.RemoveAll(c.dir) // the system cleans its temporary directory
+	_ = os.RemoveAll(c.dir) // the OS cleans up if this fails
 }

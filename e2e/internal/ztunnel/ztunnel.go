@@ -1,6 +1,7 @@
-// Package ztunnel runs a real ztunnel in a pod's network namespace, in dedicated
-// mode and with the redirection that Istio's CNI sets up. There is no package of
-// ztunnel: whoever has a binary names it in the variable [Env].
+// Package ztunnel runs a real ztunnel in a pod's network namespace, in
+// dedicated mode and with the traffic redirection that Istio's CNI sets up.
+// ztunnel is not available as a package, so you must provide a binary through
+// the environment variable named by [BinaryEnvVar].
 package ztunnel
 
 import (
@@ -27,26 +28,30 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/lab/netns"
 )
 
-// Env is the variable with the absolute path of a ztunnel.
+// BinaryEnvVar is the name of the environment variable that holds the absolute
+// path of a ztunnel binary.
 const BinaryEnvVar = "GOWAYPOINT_LAB_ZTUNNEL"
 
-// Config says for whom a ztunnel works.
+// Config describes a ztunnel and the pod that it serves.
 type Config struct {
 	Binary                               string
 	Namespace, Pod, ServiceAccount, Node string
-	IP                                   netip.Addr // of the pod
-	Network                              string     // of the mesh's networks the one that the pod is in; empty where there is but one
-	// Istiod is the address of a control plane, of a CA at least; its certificate is for istiod.istio-system.svc.
+	IP                                   netip.Addr // the pod's address
+	Network                              string     // empty in a single-network mesh
+	// Istiod is the address of the control plane, which must provide at least a
+	// CA. Its certificate must be valid for istiod.istio-system.svc.
 	Istiod  netip.AddrPort
-	RootPEM []byte // of the mesh
-	Token   string // of the service account, for the audience istio-ca
-	// Local is a configuration in ztunnel's own format, which takes the place of what istiod would send.
+	RootPEM []byte // the mesh's root certificate
+	Token   string // service account token for audience istio-ca
+	// LocalConfig, if not empty, is a configuration in ztunnel's file format
+	// that replaces the configuration from istiod.
 	LocalConfig string
-	// Dir gets ztunnel's files, and Log what it prints.
+	// Dir is the directory for ztunnel's files. LogFile is the file that
+	// receives its output.
 	Dir, LogFile string
 }
 
-// Process is a ztunnel that runs.
+// A Process is a running ztunnel.
 type Process struct {
 	namespace *netns.Namespace
 	cmd       *exec.Cmd
@@ -54,10 +59,11 @@ type Process struct {
 	done      chan struct{}
 }
 
-// ready is how long a ztunnel may take until it is.
+// readyTimeout is the maximum time for ztunnel to become ready.
 const readyTimeout = time.Minute
 
-// Start redirects the traffic of a namespace, starts a ztunnel in it, and waits until it is ready.
+// Start redirects the traffic of a network namespace to a new ztunnel, which it
+// starts in that namespace. It returns when ztunnel is ready.
 func Start(ctx context.Context, namespace *netns.Namespace, c Config) (*Process, error) {
 	if err := os.MkdirAll(c.Dir, 0o700); err != nil {
 		return nil, err
@@ -68,7 +74,7 @@ func Start(ctx context.Context, namespace *netns.Namespace, c Config) (*Process,
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = log.Close() }() // the process has its own
+	defer func() { _ = log.Close() }() // the child has a copy of the descriptor
 	if err := errors.Join(os.WriteFile(root, c.RootPEM, 0o600), os.WriteFile(token, []byte(c.Token), 0o600),
 		os.WriteFile(local, []byte(c.LocalConfig), 0o600)); err != nil {
 		return nil, err
@@ -77,7 +83,7 @@ func Start(ctx context.Context, namespace *netns.Namespace, c Config) (*Process,
 	p := &Process{
 		namespace: namespace, cmd: exec.Command(c.Binary, "proxy", "ztunnel"), logFile: c.LogFile,
 		done: make(chan struct{}),
-	} //nolint:gosec,noctx // the user's; Stop ends it
+	} // user-provided binary, ended by Stop
 	p.cmd.Dir, p.cmd.Stdout, p.cmd.Stderr = c.Dir, log, log
 	p.cmd.Env = []string{
 		"PROXY_MODE=dedicated", "PROXY_WORKLOAD_INFO=" + c.Namespace + "/" + c.Pod + "/" + c.ServiceAccount,
@@ -99,7 +105,7 @@ func Start(ctx context.Context, namespace *netns.Namespace, c Config) (*Process,
 		return nil, fmt.Errorf("ztunnel of %s: %w", c.Pod, err)
 	}
 	go func() {
-		_ = p.cmd.Wait() // that it has ended is all that matters
+		_ = p.cmd.Wait() // the exit status is irrelevant
 		close(p.done)
 	}()
 	if err := p.awaitReady(ctx); err != nil {
@@ -127,18 +133,19 @@ func (p *Process) awaitReady(ctx context.Context) error {
 	}
 }
 
-// Stop asks it to end, which takes 5 seconds when connections are open, and then insists.
+// Stop sends ztunnel SIGTERM, and kills it if it has not exited after 8
+// seconds. A graceful exit takes 5 seconds if connections are open.
 func (p *Process) Stop() {
-	_ = p.cmd.Process.Signal(syscall.SIGTERM) // it may have ended
+	_ = p.cmd.Process.Signal(syscall.SIGTERM) // ztunnel may have exited
 	select {
 	case <-p.done:
 	case <-time.After(8 * time.Second):
-		_ = p.cmd.Process.Kill() // as above
+		_ = p.cmd.Process.Kill() // ztunnel may have exited
 		<-p.done
 	}
 }
 
-// Log is what it has printed.
+// Log returns the output that ztunnel has written so far.
 func (p *Process) Log() string {
 	text, err := os.ReadFile(p.logFile)
 	if err != nil {
@@ -169,11 +176,13 @@ func (p *Process) httpGet(ctx context.Context, url string) ([]byte, error) {
 	return text, errors.Join(err, resp.Body.Close())
 }
 
-// opened is a line of ztunnel's metrics for connections that it took in over HBONE, with the client's identity.
+// openedMetricPattern matches ztunnel's metric for accepted HBONE connections
+// and captures the client's identity.
 var openedMetricPattern = regexp.MustCompile(
 	`(?m)^istio_tcp_connections_opened_total\{reporter="destination",.*source_principal="(spiffe://[^"]+)".*connection_security_policy="mutual_tls"`)
 
-// Peers returns the identities that have opened tunnels to the pod, each once.
+// PeerIdentities returns the distinct identities that have opened tunnels to
+// the pod, in sorted order.
 func (p *Process) PeerIdentities() ([]string, error) {
 	text, err := p.httpGet(context.Background(), "http://127.0.0.1:15020/metrics")
 	if err != nil {
@@ -187,7 +196,9 @@ func (p *Process) PeerIdentities() ([]string, error) {
 	return slices.Compact(ids), nil
 }
 
-// ownMark is on all packets of ztunnel itself, and inMark on connections that it has taken in: by these the rules tell the rest.
+// ztunnelMark marks all packets that ztunnel sends, and inboundMark marks the
+// connections that it has accepted for the pod. The iptables rules use these
+// marks to distinguish such traffic from the traffic to redirect.
 const (
 	ztunnelMark  = 0x539
 	inboundMark  = 0x111
@@ -195,8 +206,9 @@ const (
 	inboundTable = 100
 )
 
-// rules lead what a pod sends, and what comes for it, through the ztunnel beside it. They are those that Istio's CNI makes in a pod, and one for the
-// control plane, which ztunnel asks without marks.
+// iptablesRules redirects a pod's outbound and inbound traffic to its ztunnel.
+// These are the rules that Istio's CNI installs in a pod, plus an exemption for
+// the control plane, which ztunnel contacts without a mark.
 const iptablesRules = `*mangle
 -A PREROUTING -m mark --mark 0x539/0xfff -j CONNMARK --set-xmark 0x111/0xfff
 -A OUTPUT -m connmark --mark 0x111/0xfff -j CONNMARK --restore-mark --nfmask 0xffffffff --ctmask 0xffffffff
@@ -210,14 +222,16 @@ COMMIT
 COMMIT
 `
 
-// capture makes the current network namespace lead its traffic to ztunnel. It may be called again.
+// redirectTraffic redirects the traffic of the current network namespace to
+// ztunnel. It is idempotent.
 func redirectTraffic(controlPlane netip.Addr) error {
-	restore := exec.Command("iptables-restore") //nolint:noctx // it takes milliseconds
+	restore := exec.Command("iptables-restore") // takes only milliseconds
 	restore.Stdin = strings.NewReader(fmt.Sprintf(iptablesRules, controlPlane))
 	if out, err := restore.CombinedOutput(); err != nil {
 		return fmt.Errorf("iptables-restore (Debian: package iptables): %w: %s", err, bytes.TrimSpace(out))
 	}
-	// What comes back to a client whose address ztunnel has taken is for ztunnel.
+	// ztunnel connects to the pod from the client's address, so replies to that
+	// address must be routed back to ztunnel.
 	lo, err := netlink.LinkByName("lo")
 	if err != nil {
 		return err

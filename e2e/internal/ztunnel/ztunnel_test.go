@@ -12,7 +12,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/lab/netns"
 )
 
-// What a pod sends to a service comes to ztunnel, which learns where it was to go. It needs no ztunnel, but root and iptables.
+// TestRedirectKeepsOriginalDestination verifies that a pod's connection to a
+// service is redirected to ztunnel's outbound port, where the original
+// destination can be read. The test needs root and iptables, but no ztunnel
+// binary.
 func TestRedirectKeepsOriginalDestination(t *testing.T) {
 	if os.Geteuid() != 0 {
 		if os.Getenv("CI") == "true" {
@@ -38,7 +41,7 @@ func TestRedirectKeepsOriginalDestination(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = l.Close() }()
-	_ = l.(*net.TCPListener).SetDeadline(time.Now().Add(10 * time.Second)) // it is open
+	_ = l.(*net.TCPListener).SetDeadline(time.Now().Add(10 * time.Second)) // the listener is open
 	c, err := pod.Dial(t.Context(), "10.96.0.1:5000")
 	if err != nil {
 		t.Fatal(err)
@@ -53,7 +56,7 @@ func TestRedirectKeepsOriginalDestination(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var to *unix.IPv6Mreq // as large as the address that comes
+	var to *unix.IPv6Mreq // large enough for the returned address
 	if err := errors.Join(raw.Control(func(fd uintptr) {
 		to, err = unix.GetsockoptIPv6Mreq(int(fd), unix.SOL_IP, unix.SO_ORIGINAL_DST)
 	}), err); err != nil {

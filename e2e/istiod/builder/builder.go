@@ -1,12 +1,17 @@
-// Package builder asks istiod's own code what it makes of policies for a waypoint.
+// Package builder runs istiod's own code to generate a waypoint's filters from
+// policies.
 //
-// Nothing of istiod is imitated: the objects go through its decoder and its validation into its configuration store, a push
-// context selects among them, and the builders that its listeners use ([authz.NewBuilderForService],
-// [authn.NewBuilderForService]) make the filters. What is left out is everything around: services are those that the question
-// names, and no API server and no proxy is involved.
+// No part of istiod is reimplemented. The objects pass through istiod's decoder
+// and validation into its configuration store. A push context selects the
+// applicable ones, and the builders that istiod's listeners use
+// ([authz.NewBuilderForService], [authn.NewBuilderForService]) generate the
+// filters. The surrounding system is omitted: the only services are those named
+// in the request, and there is no API server and no proxy.
 //
-// The package and its command (builder/cmd) compile with each line of Istio that the comparison covers: see ../lines.go. Only
-// what is spelled alike in all of them is used here; the rest is in the files with a build constraint.
+// This package and its command (builder/cmd) must compile with every Istio
+// release that the comparison covers; see ../releases.go. Shared code uses only
+// the APIs that are the same in all of them. The rest is in files with build
+// constraints.
 package builder
 
 import (
@@ -36,7 +41,8 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// Providers are the services that extension providers of a [Case.Mesh] may name, by hostname and namespace.
+// Providers lists the services that the extension providers in a [Case.Mesh]
+// may refer to, by hostname and namespace.
 var Providers = []Service{
 	{Namespace: "foo", Name: "ext-authz", Hostname: "ext-authz.foo.svc.cluster.local"},
 	{Namespace: "bar", Name: "grpc-authz", Hostname: "grpc-authz.bar.svc.cluster.local"},
@@ -44,7 +50,8 @@ var Providers = []Service{
 	{Namespace: "bar", Name: "twice", Hostname: "twice.example.com", External: true},
 }
 
-// BuildAll answers several requests.
+// BuildAll calls [Build] for each of requests and returns the responses in
+// order.
 func BuildAll(requests []*Request) ([]*Response, error) {
 	var out []*Response
 	for i, r := range requests {
@@ -57,10 +64,13 @@ func BuildAll(requests []*Request) ([]*Response, error) {
 	return out, nil
 }
 
-// Build answers a request. An error is one of the question, such as a MeshConfig that cannot be read.
+// Build generates the filter chains for all cases in r. It returns an error
+// only if the request itself is invalid, for example if a MeshConfig cannot be
+// parsed.
 func Build(r *Request) (*Response, error) {
 	quiet()
-	// Keys that a rule does not hold itself are fetched, once; a host that cannot be reached is given up at once.
+	// Keys that are not inline in a rule are fetched once. Retries for an
+	// unreachable host have practically no delay.
 	keys := model.NewJwksResolver(time.Hour, time.Hour, time.Hour, time.Millisecond)
 	defer keys.Close()
 	out := &Response{Refused: map[int]string{}, Chains: make([]Chain, len(r.Cases))}
@@ -101,7 +111,9 @@ func Build(r *Request) (*Response, error) {
 	return out, nil
 }
 
-// read takes an object as the API server and istiod do together: the one knows the fields, the other validates.
+// read parses and checks an object as the API server and istiod do together.
+// The API server rejects unknown fields, and istiod validates the values. If
+// unvalidated is true, validation errors are ignored.
 func read(text string, unvalidated bool) (config.Config, error) {
 	var object crd.IstioKind
 	if err := yaml.Unmarshal([]byte(text), &object); err != nil {
@@ -159,7 +171,8 @@ func build(c Case, m *meshconfig.MeshConfig, objects []config.Config, keys *mode
 	if c.Service != nil {
 		service = c.Service.model()
 	}
-	// As in the listeners of a waypoint: what CUSTOM policies ask for, the tokens, and then the waypoint's own verdict.
+	// Use the order of a waypoint's listeners: CUSTOM policies, then JWT
+	// authentication, then the policies that the waypoint decides itself.
 	custom := authz.NewBuilderForService(authz.Custom, push, proxy, true, service)
 	tokens := authn.NewBuilderForService(push, proxy, service)
 	local := authz.NewBuilderForService(authz.Local, push, proxy, true, service)
@@ -182,8 +195,9 @@ func build(c Case, m *meshconfig.MeshConfig, objects []config.Config, keys *mode
 	return out, nil
 }
 
-// newPush makes the push context of an incremental push in which policies have changed: what it is made of without that
-// takes controllers that have no say here.
+// newPush returns the push context for an incremental push in which only
+// policies have changed. A full push would require controllers that are
+// irrelevant here.
 func newPush(store model.ConfigStore, m *meshconfig.MeshConfig, keys *model.JwksResolver) (*model.PushContext, error) {
 	env := &model.Environment{ConfigStore: store, Watcher: fixedMesh{mesh: m}}
 	env.Init()
@@ -219,7 +233,8 @@ func (s Service) model() *model.Service {
 	}
 }
 
-// quiet keeps istiod from logging each policy that it translates in part: there are thousands of them.
+// quiet disables istiod's logging. Otherwise, istiod would log each of the
+// thousands of policies that it translates only partially.
 var quiet = sync.OnceFunc(func() {
 	for _, scope := range log.Scopes() {
 		scope.SetOutputLevel(log.NoneLevel)
@@ -229,12 +244,12 @@ var quiet = sync.OnceFunc(func() {
 func filter(name string, config *anypb.Any) Filter {
 	raw, err := proto.Marshal(config)
 	if err != nil {
-		panic(err) // istiod has marshalled what is in it a moment ago
+		panic(err) // istiod just marshaled the value
 	}
 	return Filter{Name: name, Config: raw}
 }
 
-// fixedMesh is a MeshConfig that never changes.
+// fixedMesh is a mesh watcher whose MeshConfig never changes.
 type fixedMesh struct {
 	watcher
 	mesh *meshconfig.MeshConfig

@@ -11,9 +11,9 @@ import (
 
 type watcher = mesh.Watcher
 
-func multipleProviders(bool) {} // came later: one provider at most
+func multipleProviders(bool) {} // 1.24 supports at most one provider
 
-// newStore makes a store that takes objects without a second validation.
+// newStore returns a configuration store that does not validate objects again.
 func newStore() (s model.ConfigStore, stop func()) {
 	return memory.MakeSkipValidation(collections.Pilot), func() {}
 }

@@ -13,7 +13,8 @@ type watcher = model.Watcher
 
 func multipleProviders(on bool) { features.EnableMultipleCustomAuthzProviders = on }
 
-// newStore makes a store that takes objects without a second validation. Its goroutines end with stop.
+// newStore returns a configuration store that does not validate objects again,
+// and a function that stops the store's goroutines.
 func newStore() (s model.ConfigStore, stop func()) {
 	controller, done := memory.NewController(collections.Pilot, true), make(chan struct{})
 	go controller.Run(done)

@@ -1,57 +1,68 @@
 package builder
 
-// Request is a set of objects and the questions about them. Cases refer to objects by their index, so that thousands of
-// combinations of a few hundred policies are parsed once.
+// A Request is a set of objects and the cases to build from them. Cases refer
+// to objects by index, so that a few hundred policies are parsed only once for
+// thousands of combinations.
 type Request struct {
-	// Objects are Kubernetes objects in YAML, one each: AuthorizationPolicy and RequestAuthentication, oldest first.
+	// Objects holds one AuthorizationPolicy or RequestAuthentication per
+	// element, as YAML, oldest first.
 	Objects []string
 	Cases   []Case
-	// Unvalidated has objects taken that the API server would refuse, as istiod does when its webhook is not in place.
+	// Unvalidated accepts objects that fail validation, as istiod does when its
+	// webhook is not installed.
 	Unvalidated bool
 }
 
-// Case is one chain of one waypoint in one mesh.
+// A Case describes one filter chain of one waypoint in one mesh.
 type Case struct {
-	// Objects are indexes of Request.Objects: what the cluster holds.
+	// Objects holds the indexes in Request.Objects of the objects that exist in
+	// the cluster.
 	Objects []int
-	// Mesh is MeshConfig in YAML, on top of Istio's defaults and not validated: trust domains, root namespace, extension
-	// providers.
+	// Mesh is a MeshConfig as YAML, with settings such as trust domains, the
+	// root namespace and extension providers. It is applied on top of Istio's
+	// defaults and is not validated.
 	Mesh string
-	// MultipleProviders is the feature flag PILOT_ENABLE_MULTIPLE_CUSTOM_AUTHZ_PROVIDERS; older lines do not have it.
+	// MultipleProviders is the feature flag
+	// PILOT_ENABLE_MULTIPLE_CUSTOM_AUTHZ_PROVIDERS. Older releases do not have
+	// it.
 	MultipleProviders bool
-	// Gateway is the waypoint.
+	// Gateway identifies the waypoint.
 	Gateway Gateway
-	// Service behind the chain; nil for a chain of workload traffic.
+	// Service is the service behind the chain. It is nil for the chain that
+	// handles workload traffic.
 	Service *Service
 }
 
-// Gateway names a waypoint.
+// A Gateway identifies a waypoint by namespace and name.
 type Gateway struct{ Namespace, Name string }
 
-// Service is a Service or, if External, a ServiceEntry.
+// A Service is a Kubernetes Service or, if External is true, a ServiceEntry.
 type Service struct {
 	Namespace, Name, Hostname string
 	External                  bool
 }
 
-// Response answers a Request.
+// A Response is the result of a [Request].
 type Response struct {
-	// Refused says why istiod does not accept an object, by its index: a field that this line's API does not have, or what
-	// its validation says. A case with such an object has no answer.
+	// Refused maps the index of each object that istiod rejects to the reason,
+	// which is a validation error or a field that this release's API does not
+	// have. A case that includes such an object has an empty Chain.
 	Refused map[int]string
-	// Chains answer the cases, in their order.
+	// Chains holds the result of each case, in the order of Request.Cases.
 	Chains []Chain
 }
 
-// Chain is what istiod puts into the HTTP and into the TCP chain of a service, in the order of the chain.
+// A Chain holds the filters that istiod adds to a service's HTTP and TCP filter
+// chains, in chain order.
 type Chain struct {
 	HTTP, TCP []Filter
-	// Panic is what istiod died of, "" if it lived: there are objects for which that happens, should they get past its
-	// validation.
+	// Panic is the value that istiod panicked with, or "" if it did not panic.
+	// Some objects cause a panic if they bypass validation.
 	Panic string
 }
 
-// Filter is a filter of a chain. Config is the serialised google.protobuf.Any.
+// A Filter is one filter of a chain. Config is its configuration as a
+// serialized google.protobuf.Any.
 type Filter struct {
 	Name   string
 	Config []byte

@@ -1,14 +1,19 @@
-// Helloworld is the application of the lab: it tells which version it is and
-// what it was asked.
+// Helloworld is the lab's test application. It responds with its version and
+// the request that it received.
 //
-//	:5000  /hello       HTTP/1.1; with ?wait=3s it takes that long over the second half of the answer. The variable PORT names another port
-//	       /anything    the same, under httpbin's name for it; so do /productpage and /reviews/, of Istio's Bookinfo
-//	       /websocket   echoes messages
-//	:5001               echoes bytes (TCP)
-//	:5002               gRPC's health service
+//	:5000  /hello        HTTP/1.1; ?wait=3s delays the second half of the response
+//	       /anything     the same, under httpbin's path
+//	       /productpage  the same, under a path of Istio's Bookinfo
+//	       /reviews/     the same, under a path of Istio's Bookinfo
+//	       /websocket    echoes WebSocket messages
+//	:5001                echoes bytes (TCP)
+//	:5002                gRPC health service
 //
-// "helloworld pause" and "helloworld sleep infinity" only wait, for pods that are nothing but a client's
-// place; "helloworld version" prints the version.
+// The PORT environment variable overrides port 5000.
+//
+// "helloworld pause" and "helloworld sleep infinity" only wait, for pods that
+// serve only as the source of client traffic. "helloworld version" prints the
+// version.
 package main
 
 import (
@@ -59,7 +64,8 @@ func serve(ctx context.Context) error {
 	for _, path := range []string{"/hello", "/anything", "/productpage", "/reviews/"} {
 		mux.HandleFunc(path, handleHello)
 	}
-	mux.Handle("/websocket", websocket.Server{Handler: func(c *websocket.Conn) { _, _ = io.Copy(c, c) }}) // until the client leaves
+	// Until the client disconnects.
+	mux.Handle("/websocket", websocket.Server{Handler: func(c *websocket.Conn) { _, _ = io.Copy(c, c) }})
 	server := &http.Server{
 		Addr: ":" + cmp.Or(os.Getenv("PORT"), "5000"), Handler: mux, ReadHeaderTimeout: 5 * time.Second,
 	}
@@ -68,10 +74,10 @@ func serve(ctx context.Context) error {
 	log.Printf("version %s serves on %s", os.Getenv("SERVICE_VERSION"), server.Addr)
 	go func() {
 		<-ctx.Done()
-		// Long enough for what a test leaves running.
+		// Two seconds are enough for the requests that a test leaves in flight.
 		ending, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 		defer cancel()
-		_ = server.Shutdown(ending) // what is open then is cut by the exit
+		_ = server.Shutdown(ending) // exiting closes any remaining connections
 	}()
 	if err := server.ListenAndServe(); !errors.Is(err, http.ErrServerClosed) {
 		return err
@@ -79,20 +85,21 @@ func serve(ctx context.Context) error {
 	return nil
 }
 
-// hello answers with the version, then the request line and headers as they
-// arrived, one per line.
+// handleHello responds with the version, followed by the request line and the
+// headers as received, one per line.
 func handleHello(w http.ResponseWriter, r *http.Request) {
-	// The body is not read, so a client can wait for the answer first.
+	// The body is not read, so a client can wait for the response before
+	// sending it.
 	fmt.Fprintf(w, "Hello version: %s, instance: %s\n", os.Getenv("SERVICE_VERSION"), os.Getenv("HOSTNAME"))
 	if wait, err := time.ParseDuration(r.URL.Query().Get("wait")); err == nil {
-		_ = http.NewResponseController(w).Flush() // the client may have gone
+		_ = http.NewResponseController(w).Flush() // the client may have disconnected
 		time.Sleep(wait)
 	}
 	fmt.Fprintf(w, "%s %s %s\nhost: %s\nremote: %s\n", r.Method, r.RequestURI, r.Proto, r.Host, r.RemoteAddr)
-	_ = r.Header.Write(w) // the client may have gone
+	_ = r.Header.Write(w) // the client may have disconnected
 }
 
-// echo sends back what each connection brings.
+// serveTCPEcho runs a TCP echo server on address.
 func serveTCPEcho(address string) {
 	listener, err := net.Listen("tcp", address)
 	if err != nil {
@@ -104,7 +111,7 @@ func serveTCPEcho(address string) {
 			log.Fatal(err)
 		}
 		go func() {
-			_, _ = io.Copy(conn, conn) // until the client leaves
+			_, _ = io.Copy(conn, conn) // until the client disconnects
 			_ = conn.Close()
 		}()
 	}

@@ -1,5 +1,5 @@
-// Package netns makes network namespaces and works inside of them. It needs
-// root.
+// Package netns creates network namespaces and runs code inside them. It
+// requires root.
 package netns
 
 import (
@@ -15,11 +15,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Namespace is a network namespace. It lasts until Close, and as long as a
-// process is in it.
+// A Namespace is a network namespace. It exists until it is closed and no
+// process is left in it.
 type Namespace struct{ file *os.File }
 
-// New makes an empty one.
+// New creates an empty network namespace.
 func New() (*Namespace, error) {
 	var n *Namespace
 	err := runAndRestoreNetns(func() error {
@@ -33,11 +33,13 @@ func New() (*Namespace, error) {
 	return n, err
 }
 
-// current is the namespace of the thread that opens it.
+// threadNetnsPath refers to the network namespace of the thread that opens it.
 const threadNetnsPath = "/proc/thread-self/ns/net"
 
-// away calls f on a thread that may go to another namespace, and brings it back. A thread that ended instead would take those
-// processes with it that it had started to die with it (Pdeathsig).
+// runAndRestoreNetns calls f on a locked thread and then restores the thread's
+// network namespace, which f may change. The thread is restored rather than
+// discarded because its exit would kill the processes that it started with
+// Pdeathsig.
 func runAndRestoreNetns(f func() error) error {
 	done := make(chan error, 1)
 	go func() {
@@ -49,22 +51,26 @@ func runAndRestoreNetns(f func() error) error {
 		}
 		err = f()
 		if unix.Setns(int(home.Fd()), unix.CLONE_NEWNET) == nil {
-			runtime.UnlockOSThread() // else it ends with this goroutine, so that no other one finds itself elsewhere
+			// If the restore failed, the thread stays locked and exits with
+			// this goroutine, so that no other goroutine runs in the wrong
+			// namespace.
+			runtime.UnlockOSThread()
 		}
 		done <- errors.Join(err, home.Close())
 	}()
 	return <-done
 }
 
-// Fd is its file descriptor, for netlink.
+// Fd returns the namespace's file descriptor, for use with netlink.
 func (n *Namespace) Fd() int { return int(n.file.Fd()) }
 
-// Close lets it go. Sockets that are open in it keep working among themselves.
+// Close releases the namespace. Sockets that are open in it can still
+// communicate with each other.
 func (n *Namespace) Close() error { return n.file.Close() }
 
-// Do calls f on a thread that is inside the namespace: sockets made and
-// processes started by f itself (not by goroutines that it starts) belong to
-// it.
+// Do calls f on a thread inside the namespace. The sockets and processes that f
+// creates belong to the namespace, but those created by goroutines that f
+// starts do not.
 func (n *Namespace) Do(f func() error) error {
 	return runAndRestoreNetns(func() error {
 		if err := unix.Setns(n.Fd(), unix.CLONE_NEWNET); err != nil {
@@ -74,7 +80,7 @@ func (n *Namespace) Do(f func() error) error {
 	})
 }
 
-// Listen opens a listening TCP socket inside.
+// Listen opens a listening TCP socket inside the namespace.
 func (n *Namespace) Listen(address string) (l net.Listener, err error) {
 	err = n.Do(func() error {
 		l, err = net.Listen("tcp", address)
@@ -83,13 +89,14 @@ func (n *Namespace) Listen(address string) (l net.Listener, err error) {
 	return l, err
 }
 
-// Dial connects from inside. The address must hold an IP: names would be
-// looked up on other goroutines, outside.
+// Dial opens a TCP connection from inside the namespace. The address must be an
+// IP and port, because a host name would be resolved by other goroutines,
+// outside the namespace.
 func (n *Namespace) Dial(ctx context.Context, address string) (net.Conn, error) {
 	return n.DialWith(ctx, new(net.Dialer), address)
 }
 
-// DialWith is Dial with a dialer of the caller's.
+// DialWith is like [Namespace.Dial] but uses the given dialer.
 func (n *Namespace) DialWith(ctx context.Context, dialer *net.Dialer, address string) (c net.Conn, err error) {
 	if _, err := netip.ParseAddrPort(address); err != nil {
 		return nil, err
@@ -101,7 +108,7 @@ func (n *Namespace) DialWith(ctx context.Context, dialer *net.Dialer, address st
 	return c, err
 }
 
-// Up switches an interface of the current namespace on.
+// SetLinkUp brings up the named interface in the current namespace.
 func SetLinkUp(name string) error {
 	link, err := netlink.LinkByName(name)
 	if err == nil {
@@ -110,7 +117,7 @@ func SetLinkUp(name string) error {
 	return err
 }
 
-// Address gives an interface of the current namespace an address.
+// AddAddress assigns prefix to the named interface in the current namespace.
 func AddAddress(name string, prefix netip.Prefix) error {
 	link, err := netlink.LinkByName(name)
 	if err != nil {
@@ -121,9 +128,9 @@ func AddAddress(name string, prefix netip.Prefix) error {
 	}})
 }
 
-// Alone gives the current namespace an address on an interface that leads
-// nowhere, with a route for everything: what is sent elsewhere can be
-// redirected, and else is lost.
+// AddIsolatedLink adds an unconnected interface with the address prefix and a
+// default route to the current namespace. Packets for other hosts can then be
+// redirected with iptables, and are otherwise lost.
 func AddIsolatedLink(prefix netip.Prefix) error {
 	const name, other = "eth0", "nowhere"
 	link := &netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: name}, PeerName: other}

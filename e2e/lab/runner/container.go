@@ -14,32 +14,33 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// Restarts wait longer and longer, as a kubelet's do, but in the time of a test.
+// Restarts back off exponentially, as in a kubelet, but with delays short
+// enough for tests.
 const (
 	firstBackoff = 500 * time.Millisecond
 	maxBackoff   = 5 * time.Second
 )
 
-// container is one container of a pod. Its fields below spec are guarded by
-// the pod's lock.
+// A container is one container of a pod. The fields after spec are guarded by
+// pod.mu.
 type container struct {
 	pod  *pod
 	spec *corev1.Container
 
 	process         *process
-	stateSince      time.Time // of the process or, without one, of its end
+	stateSince      time.Time // when the process started or last exited
 	started         bool      // the startup probe has succeeded
 	ready           bool
 	restarts        int32
 	lastTermination *corev1.ContainerStateTerminated
-	startError      string                        // why it could not be started
+	startError      string                        // why the process could not be started
 	pullFailure     *corev1.ContainerStateWaiting // set if the image cannot be pulled
 }
 
 func (c *container) rootDir() string { return filepath.Join(c.pod.dir, "roots", c.spec.Name) }
 
-// supervise runs the container, again and again as the pod's restart policy
-// says, until the pod is to stop.
+// supervise runs the container and restarts it according to the pod's restart
+// policy. It returns when the pod is stopped or ctx is done.
 func (c *container) supervise(ctx context.Context) {
 	if !c.pull(ctx) {
 		return
@@ -72,8 +73,8 @@ func (c *container) supervise(ctx context.Context) {
 	}
 }
 
-// pull simulates the image pull, and reports whether the container may start.
-// It takes the image's PullTime. For an unknown image, it reports ErrImagePull
+// pull simulates the image pull and reports whether the container may start. It
+// waits for the image's PullTime. For an unknown image, it reports ErrImagePull
 // and then ImagePullBackOff until the pod is deleted, as a kubelet does.
 func (c *container) pull(ctx context.Context) bool {
 	wait := func(done <-chan time.Time) bool {
@@ -104,8 +105,9 @@ func (c *container) pull(ctx context.Context) bool {
 	return false
 }
 
-// runOnce starts the container's process and returns when it has ended, by
-// itself or because the pod stops or a probe has given it up.
+// runOnce starts the container's process and returns its exit code when it
+// exits. It terminates the process if the pod is stopped or a startup or
+// liveness probe fails.
 func (c *container) runOnce(ctx context.Context) (code int, err error) {
 	p, err := c.start()
 	c.pod.mu.Lock()
@@ -144,7 +146,8 @@ func (c *container) runOnce(ctx context.Context) (code int, err error) {
 	return p.exitCode, err
 }
 
-// terminate asks the process to end, and ends it when the grace period is over.
+// terminate sends SIGTERM to p, and kills p if it has not exited after the
+// grace period.
 func (c *container) terminate(p *process, grace time.Duration) {
 	p.signal(syscall.SIGTERM)
 	select {
@@ -154,7 +157,7 @@ func (c *container) terminate(p *process, grace time.Duration) {
 	}
 }
 
-// ended records the end of the process.
+// recordExit updates the container's state after its process has exited.
 func (c *container) recordExit(exit Exit) {
 	now := time.Now()
 	if c == c.pod.containers[0] {
@@ -176,8 +179,9 @@ func (c *container) recordExit(exit Exit) {
 	c.pod.notifyStatusChanged()
 }
 
-// probe runs the container's probes and keeps its readiness. The channel
-// yields the reason when the container has to be restarted.
+// startProbes starts the container's probes, which keep its readiness up to
+// date. The returned channel receives an error when the container must be
+// restarted.
 func (c *container) startProbes(ctx context.Context) <-chan error {
 	restart := make(chan error, 1)
 	requestRestart := func(err error) {
@@ -211,7 +215,7 @@ func (c *container) startProbes(ctx context.Context) <-chan error {
 	if probe := c.spec.StartupProbe; probe != nil {
 		starting, started := context.WithCancel(ctx)
 		go watchProbe(starting, probe, ip, c.spec, func(healthy bool, err error) {
-			started() // either way the probe has done its work
+			started() // the startup probe stops on either result
 			if healthy {
 				afterStart()
 			} else {
@@ -224,7 +228,7 @@ func (c *container) startProbes(ctx context.Context) <-chan error {
 	return restart
 }
 
-// start builds the root folder anew and starts the process in it.
+// start rebuilds the container's root directory and starts the process in it.
 func (c *container) start() (*process, error) {
 	spec, err := c.prepare()
 	if err != nil {
@@ -240,12 +244,13 @@ func (c *container) start() (*process, error) {
 	}
 	go func() {
 		<-p.done
-		_ = log.Close() // all has been written by then
+		_ = log.Close() // all output has been written
 	}()
 	return p, nil
 }
 
-// prepare works out what is to run, and mounts its root folder.
+// prepare computes the container's process specification and mounts its root
+// directory.
 func (c *container) prepare() (processSpec, error) {
 	image, err := c.pod.runner.image(c.spec.Image)
 	if err != nil {
@@ -283,8 +288,8 @@ func (c *container) prepare() (processSpec, error) {
 	return s, mountRoot(s.root, image, c.spec, volumes, hosts, c.pod.runner.resolvConf(f.pod.Namespace))
 }
 
-// environment resolves the container's variables in their order; later ones
-// can use earlier ones.
+// environment resolves the container's environment variables in order, so that
+// later variables can refer to earlier ones.
 func (c *container) environment(
 	f downwardAPI, image Image,
 ) (env []string, lookup func(string) (string, bool), err error) {
@@ -312,7 +317,8 @@ func (c *container) environment(
 		values[e.Name] = value
 		env = append(env, e.Name+"="+value)
 	}
-	// A process given a variable twice takes whichever it likes: keep the last.
+	// A process may use either value of a duplicated variable, so keep only the
+	// last.
 	return dedupeEnv(env), lookup, nil
 }
 

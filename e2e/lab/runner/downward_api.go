@@ -12,8 +12,8 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 )
 
-// allocatable is what the node claims to have. A container without a limit is
-// told this, as a kubelet does.
+// nodeAllocatable is the capacity that the node advertises. As with a kubelet,
+// it is also the limit that is reported to a container without one.
 var nodeAllocatable = corev1.ResourceList{
 	corev1.ResourceCPU:              resource.MustParse("2"),
 	corev1.ResourceMemory:           resource.MustParse("4Gi"),
@@ -21,7 +21,7 @@ var nodeAllocatable = corev1.ResourceList{
 	corev1.ResourcePods:             resource.MustParse("250"),
 }
 
-// facts is what the downward API can speak of.
+// downwardAPI holds the information about a pod that the downward API exposes.
 type downwardAPI struct {
 	pod    *corev1.Pod
 	podIP  netip.Addr
@@ -59,7 +59,7 @@ func (f downwardAPI) field(path string) (string, error) {
 	return "", fmt.Errorf("fieldRef %q is not known to the pod runner", path)
 }
 
-// subscript splits metadata.labels['name'].
+// parseSubscript returns name if path has the form field['name'].
 func parseSubscript(path, field string) (name string, ok bool) {
 	rest, ok := strings.CutPrefix(path, field+"['")
 	if !ok {
@@ -68,8 +68,8 @@ func parseSubscript(path, field string) (name string, ok bool) {
 	return strings.CutSuffix(rest, "']")
 }
 
-// formatMap writes one key="escaped value" line per entry, sorted, which is the
-// form of the labels and annotations files.
+// formatMap formats m like the downward API's labels and annotations files,
+// with one sorted key="escaped value" line per entry.
 func formatMap(m map[string]string) string {
 	lines := make([]string, 0, len(m))
 	for k, v := range m {
@@ -79,8 +79,8 @@ func formatMap(m map[string]string) string {
 	return strings.Join(lines, "\n")
 }
 
-// resource resolves a resourceFieldRef for container c: the quantity divided
-// by the divisor, rounded up.
+// resource resolves a resourceFieldRef for container c. The result is the
+// quantity divided by the divisor, rounded up.
 func (f downwardAPI) resource(c *corev1.Container, ref *corev1.ResourceFieldSelector) (string, error) {
 	kind, name, _ := strings.Cut(ref.Resource, ".")
 	var list corev1.ResourceList
@@ -105,8 +105,9 @@ func (f downwardAPI) resource(c *corev1.Container, ref *corev1.ResourceFieldSele
 	return strconv.FormatInt(int64(math.Ceil(quantity.AsApproximateFloat64()/divisor)), 10), nil
 }
 
-// expand replaces $(NAME) by the value of NAME; $$ stands for one dollar sign,
-// and a name that is not defined is left as it is written.
+// expandVariables replaces each $(NAME) in s with the value of NAME, and $$
+// with a single dollar sign. A reference to an undefined name is left
+// unchanged.
 func expandVariables(s string, lookup func(string) (string, bool)) string {
 	var b strings.Builder
 	for i := 0; i < len(s); i++ {

@@ -76,7 +76,7 @@ func TestResourceFields(t *testing.T) {
 		{c, "limits.memory", "1", "1073741824"},
 		{c, "limits.memory", "0", "1073741824"}, // no divisor
 		{c, "limits.memory", "1Mi", "1024"},
-		{&corev1.Container{}, "limits.cpu", "1", "2"}, // the node's
+		{&corev1.Container{}, "limits.cpu", "1", "2"}, // defaults to the node's capacity
 		{c, "requests.cpu", "1", "0"},
 	} {
 		got, err := downwardAPI{}.resource(test.container, &corev1.ResourceFieldSelector{

@@ -21,15 +21,16 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil/testpki"
 )
 
-// Streams that nobody uses are closed after a kubelet's own times.
+// These stream timeouts are the same as a kubelet's.
 const (
 	streamIdleTimeout     = 4 * time.Hour
 	streamCreationTimeout = 30 * time.Second
 )
 
-// serveKubelet serves the part of the kubelet's API that the API server calls
-// on behalf of kubectl and istioctl, and returns its port. It asks for no
-// client certificate: only the test's own namespace reaches it.
+// serveKubelet serves the part of the kubelet API that the API server calls on
+// behalf of kubectl and istioctl, and returns its port. It does not require a
+// client certificate, because it is reachable only from the test's network
+// namespace.
 func (r *Runner) serveKubelet(ctx context.Context) (port int, err error) {
 	certificate := newSelfSignedCert()
 	listener, err := net.Listen("tcp", net.JoinHostPort(r.Network.NodeIP().String(), "0"))
@@ -38,11 +39,12 @@ func (r *Runner) serveKubelet(ctx context.Context) (port int, err error) {
 	}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /containerLogs/{namespace}/{pod}/{container}", r.serveLogs)
-	for _, method := range []string{"GET", "POST"} { // websocket and SPDY
+	for _, method := range []string{"GET", "POST"} { // WebSocket and SPDY
 		mux.HandleFunc(method+" /portForward/{namespace}/{pod}", r.servePortForward)
 		mux.HandleFunc(method+" /exec/{namespace}/{pod}/{container}", r.serveExec)
 	}
-	// The streaming protocols take the connection over, which HTTP/2 has no way to.
+	// The streaming protocols hijack the connection, which HTTP/2 does not
+	// support.
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
 	server := &http.Server{
@@ -54,7 +56,7 @@ func (r *Runner) serveKubelet(ctx context.Context) (port int, err error) {
 			r.Logf("kubelet API: %v", err)
 		}
 	})
-	context.AfterFunc(ctx, func() { _ = server.Close() }) // its connections end with the test
+	context.AfterFunc(ctx, func() { _ = server.Close() }) // also closes the open connections
 	return listener.Addr().(*net.TCPAddr).Port, nil
 }
 
@@ -66,7 +68,7 @@ func (r *Runner) serveLogs(w http.ResponseWriter, request *http.Request) {
 	}
 	defer func() { _ = file.Close() }() // read-only
 	w.Header().Set("Content-Type", "text/plain")
-	_, _ = io.Copy(w, file) // the client may leave
+	_, _ = io.Copy(w, file) // the client may have disconnected
 }
 
 func (r *Runner) servePortForward(w http.ResponseWriter, request *http.Request) {
@@ -92,7 +94,8 @@ func (r *Runner) serveExec(w http.ResponseWriter, request *http.Request) {
 		options, streamIdleTimeout, streamCreationTimeout, serveremote.SupportedStreamingProtocols)
 }
 
-// forwarder connects streams to ports on a pod's loopback, as a kubelet does.
+// A portForwarder connects streams to ports on a pod's loopback interface, as a
+// kubelet does.
 type portForwarder struct{ r *Runner }
 
 func (f portForwarder) PortForward(ctx context.Context, name, _ string, port int32, stream io.ReadWriteCloser) error {
@@ -107,7 +110,7 @@ func (f portForwarder) PortForward(ctx context.Context, name, _ string, port int
 	p.mu.Unlock()
 	var conn net.Conn
 	var err error
-	if sandbox == nil { // a mirror pod: the node's own network
+	if sandbox == nil { // a mirror pod uses the node's network
 		conn, err = new(net.Dialer).DialContext(ctx, "tcp", address)
 	} else {
 		conn, err = sandbox.Dial(ctx, address)
@@ -115,17 +118,18 @@ func (f portForwarder) PortForward(ctx context.Context, name, _ string, port int
 	if err != nil {
 		return err
 	}
-	// Either side ending ends both: these are requests of tools.
+	// Close both directions when either one ends. That is sufficient for the
+	// requests that tools send.
 	done := make(chan struct{}, 2)
 	go func() { _, _ = io.Copy(conn, stream); done <- struct{}{} }()
 	go func() { _, _ = io.Copy(stream, conn); done <- struct{}{} }()
 	<-done
-	_ = conn.Close() // cuts the other direction
+	_ = conn.Close() // stops the other direction
 	_ = stream.Close()
 	return nil
 }
 
-// executor runs further commands in a container.
+// A containerExecutor runs additional commands in a running container.
 type containerExecutor struct{ r *Runner }
 
 func (e containerExecutor) ExecInContainer(ctx context.Context, name string, _, containerName string, argv []string,
@@ -169,7 +173,7 @@ func (e containerExecutor) ExecInContainer(ctx context.Context, name string, _, 
 		case <-process.done:
 		case <-ctx.Done():
 			process.kill()
-		case <-main.done: // a container ends with its main process
+		case <-main.done: // a container exits with its main process
 			process.kill()
 		}
 		<-process.done
@@ -181,6 +185,6 @@ func (e containerExecutor) ExecInContainer(ctx context.Context, name string, _, 
 	return fmt.Errorf("pod %s has no container %q", name, containerName)
 }
 
-// selfSigned makes the server's certificate. The API server does not check it
-// unless it is told to.
+// newSelfSignedCert creates the certificate of the kubelet API server. By
+// default, the API server does not verify it.
 func newSelfSignedCert() tls.Certificate { return testpki.SelfSigned(x509.Certificate{}).TLS() }

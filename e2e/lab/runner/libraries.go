@@ -6,9 +6,10 @@ import (
 	"strings"
 )
 
-// Libraries returns the shared libraries that a program of this machine needs, for [Image.Files]; none for a static one.
+// Libraries returns the shared libraries that program needs on this machine, in
+// the format of [Image.Files]. It returns nil for a static binary.
 func Libraries(program string) (map[string]string, error) {
-	out, err := exec.Command("ldd", program).CombinedOutput() //nolint:noctx // it takes milliseconds
+	out, err := exec.Command("ldd", program).CombinedOutput() // finishes within milliseconds
 	if strings.Contains(string(out), "not a dynamic executable") || strings.Contains(string(out), "statically linked") {
 		return nil, nil
 	}
@@ -16,7 +17,9 @@ func Libraries(program string) (map[string]string, error) {
 		return nil, fmt.Errorf("ldd %s: %w: %s", program, err, out)
 	}
 	files := map[string]string{}
-	for line := range strings.Lines(string(out)) { // NAME => PATH (ADDRESS), or for the loader PATH (ADDRESS)
+	// Each line is "NAME => PATH (ADDRESS)", or "PATH (ADDRESS)" for the
+	// loader.
+	for line := range strings.Lines(string(out)) {
 		for _, word := range strings.Fields(line) {
 			if strings.HasPrefix(word, "/") {
 				files[word] = word

@@ -12,21 +12,21 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/lab/netns"
 )
 
-// bridge joins all pods and the node. There is one per network namespace, so
-// the name needs no number.
+// bridgeName is the name of the bridge that connects all pods and the node.
+// There is only one bridge per network namespace, so the name is fixed.
 const bridgeName = "mesh0"
 
-// Network is a bridge with the node's address on it, and one network namespace
-// per pod plugged into it. Safe for concurrent use.
+// A Network is a bridge that has the node's address, with one network namespace
+// attached for each pod. It is safe for concurrent use.
 type Network struct {
-	prefix netip.Prefix // the node's address and the length of the subnet
+	prefix netip.Prefix // the node's address and the subnet length
 
 	mu       sync.Mutex
 	lastAddr netip.Addr
 }
 
-// NewNetwork makes the bridge in the current network namespace. The address of
-// prefix becomes the node's own; pods get the ones that follow it.
+// NewNetwork creates the bridge in the current network namespace. The node gets
+// the address of prefix, and pods get the addresses that follow it.
 func NewNetwork(prefix netip.Prefix) (*Network, error) {
 	n := &Network{prefix: prefix, lastAddr: prefix.Addr()}
 	link := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: bridgeName}}
@@ -36,24 +36,25 @@ func NewNetwork(prefix netip.Prefix) (*Network, error) {
 	return n, errors.Join(netns.SetLinkUp("lo"), netns.AddAddress(bridgeName, prefix), netns.SetLinkUp(bridgeName))
 }
 
-// Node is the address under which pods reach the node.
+// NodeIP returns the address at which pods reach the node.
 func (n *Network) NodeIP() netip.Addr { return n.prefix.Addr() }
 
-// Sandbox is the network namespace of one pod.
+// A Sandbox is the network namespace of one pod.
 type Sandbox struct {
 	*netns.Namespace
 	IP       netip.Addr
 	vethName string
 }
 
-// Add makes a namespace with a free address. Addresses are never used twice:
-// a late packet or a stale cache must not reach another pod.
+// NewSandbox creates a pod network namespace with an unused address. Addresses
+// are never reused, so that a late packet or a stale cache entry cannot reach
+// another pod.
 func (n *Network) NewSandbox() (*Sandbox, error) {
 	n.mu.Lock()
 	n.lastAddr = n.lastAddr.Next()
 	addr := n.lastAddr
 	n.mu.Unlock()
-	if !n.prefix.Contains(addr.Next()) { // the last one is the broadcast address
+	if !n.prefix.Contains(addr.Next()) { // the last address is for broadcast
 		return nil, fmt.Errorf("no address left in %s", n.prefix.Masked())
 	}
 
@@ -61,7 +62,8 @@ func (n *Network) NewSandbox() (*Sandbox, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Interface names have 15 bytes at most: take the address itself.
+	// Interface names are limited to 15 bytes, so derive the name from the
+	// address.
 	s := &Sandbox{IP: addr, vethName: "p" + strings.ReplaceAll(addr.String(), ".", "-"), Namespace: inside}
 	if err := s.attachToBridge(netip.PrefixFrom(addr, n.prefix.Bits()), n.NodeIP()); err != nil {
 		return nil, errors.Join(fmt.Errorf("network of %s: %w", addr, err), inside.Close())
@@ -69,7 +71,8 @@ func (n *Network) NewSandbox() (*Sandbox, error) {
 	return s, nil
 }
 
-// plugIn joins the namespace to the bridge by a pair of interfaces.
+// attachToBridge connects the sandbox to the bridge with a veth pair and adds a
+// default route through node.
 func (s *Sandbox) attachToBridge(addr netip.Prefix, node netip.Addr) error {
 	master, err := netlink.LinkByName(bridgeName)
 	if err != nil {
@@ -93,8 +96,8 @@ func (s *Sandbox) attachToBridge(addr netip.Prefix, node netip.Addr) error {
 	})
 }
 
-// Remove takes the namespace away. Sockets that are open in it keep working
-// among themselves but reach nobody.
+// Remove disconnects and releases the namespace. Sockets that are open in it
+// can still communicate with each other, but not with other hosts.
 func (s *Sandbox) Remove() error {
 	link, err := netlink.LinkByName(s.vethName)
 	if err == nil {

@@ -14,11 +14,13 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// refreshEvery is how often volumes are compared with what the API holds. (A
-// kubelet takes about a minute; tests do not want to wait for that.)
+// volumeRefreshInterval is how often volumes are compared with the API objects
+// that they are built from. A kubelet takes about a minute, which is too slow
+// for tests.
 const volumeRefreshInterval = 2 * time.Second
 
-// pod is one pod of the node from its binding to its removal.
+// A pod is the runner's state for one pod, from its binding to the node until
+// its removal.
 type pod struct {
 	runner          *Runner
 	namespace, name string
@@ -26,15 +28,15 @@ type pod struct {
 	isMirror        bool
 	dir             string
 	containers      []*container
-	statusChanged   chan struct{} // capacity 1: the status has to be written
+	statusChanged   chan struct{} // capacity 1; signals a status update
 
 	mu          sync.Mutex
 	object      *corev1.Pod // as last seen in the API
 	sandbox     *Sandbox
-	setupErr    error // why it cannot start
+	setupErr    error // why the pod cannot start
 	stopping    bool
 	gracePeriod time.Duration
-	stopped     chan struct{} // closed when stopping turns true
+	stopped     chan struct{} // closed when stopping becomes true
 }
 
 func newPod(r *Runner, object *corev1.Pod) *pod {
@@ -51,7 +53,8 @@ func newPod(r *Runner, object *corev1.Pod) *pod {
 	return p
 }
 
-// update takes over what the API says now.
+// update stores the latest version of the pod's API object, and stops the pod
+// if it is being deleted.
 func (p *pod) update(object *corev1.Pod) {
 	p.mu.Lock()
 	p.object = object
@@ -74,7 +77,7 @@ func (p *pod) stop(grace time.Duration) {
 	}
 }
 
-// facts returns the pod as the downward API sees it now.
+// snapshot returns the current downward API view of the pod.
 func (p *pod) snapshot() downwardAPI {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -88,8 +91,9 @@ func (p *pod) notifyStatusChanged() {
 	}
 }
 
-// run is the life of the pod. It returns when the pod is gone from the API, or
-// when ctx ends; then processes are killed and the API is left alone.
+// run runs the pod until it is stopped, and then deletes it from the API. If
+// ctx is done first, run kills the pod's processes and leaves the API object
+// unchanged.
 func (p *pod) run(ctx context.Context) {
 	reporting, stopReporting := context.WithCancel(ctx)
 	var reports sync.WaitGroup
@@ -111,8 +115,8 @@ func (p *pod) run(ctx context.Context) {
 	}
 }
 
-// runContainers sets the pod up, runs its containers until it is to stop, and
-// clears everything away.
+// runContainers sets up the pod, runs its containers until the pod is stopped,
+// and then tears the pod down.
 func (p *pod) runContainers(ctx context.Context) {
 	defer func() {
 		if err := p.tearDown(); err != nil {
@@ -120,8 +124,8 @@ func (p *pod) runContainers(ctx context.Context) {
 		}
 	}()
 
-	// Things a pod needs may come later than the pod, such as a ConfigMap
-	// that istiod writes into a new namespace: try until it works.
+	// A pod's dependencies may be created after the pod, such as the ConfigMap
+	// that istiod writes to a new namespace. Retry the setup until it succeeds.
 	working, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go func() {
@@ -162,7 +166,8 @@ func (p *pod) runContainers(ctx context.Context) {
 	running.Wait()
 }
 
-// setUp makes the network and the volumes; it can be called again after an error.
+// setUp creates the pod's network and volumes. It may be called again after an
+// error.
 func (p *pod) setUp(ctx context.Context, source *volumeSource) error {
 	p.mu.Lock()
 	object, sandbox := p.object, p.sandbox
@@ -195,7 +200,7 @@ func (p *pod) setUp(ctx context.Context, source *volumeSource) error {
 	return p.fillVolumes(ctx, source, 0)
 }
 
-// setKernel sets what a pod wants otherwise than the kernel has it, in the current network namespace.
+// applySysctls applies the sysctls of s in the current network namespace.
 func applySysctls(s *corev1.PodSecurityContext) error {
 	if s == nil {
 		return nil
@@ -221,7 +226,7 @@ func (p *pod) fillVolumes(ctx context.Context, source *volumeSource, generation 
 		if err != nil {
 			return fmt.Errorf("volume %q: %w", v.Name, err)
 		}
-		if files == nil { // an emptyDir: for whoever the container runs as
+		if files == nil { // an emptyDir must be writable by any user
 			err = os.Chmod(dir, 0o777)
 		} else {
 			err = writeVolumeAtomically(dir, files, generation)
@@ -235,7 +240,8 @@ func (p *pod) fillVolumes(ctx context.Context, source *volumeSource, generation 
 
 func (p *pod) volumeDir(name string) string { return filepath.Join(p.dir, "volumes", name) }
 
-// refresh keeps volumes like the API objects they are made from.
+// refreshVolumes keeps the pod's volumes in sync with their API objects until
+// ctx is done.
 func (p *pod) refreshVolumes(ctx context.Context, source *volumeSource) {
 	for generation := 1; sleep(ctx, volumeRefreshInterval); generation++ {
 		if err := p.fillVolumes(ctx, source, generation); err != nil && ctx.Err() == nil {
@@ -244,7 +250,8 @@ func (p *pod) refreshVolumes(ctx context.Context, source *volumeSource) {
 	}
 }
 
-// tearDown removes what setUp and the containers made.
+// tearDown removes the mounts, the network and the files that setUp and the
+// containers created.
 func (p *pod) tearDown() error {
 	var errs []error
 	for _, c := range p.containers {
@@ -257,7 +264,7 @@ func (p *pod) tearDown() error {
 		errs = append(errs, sandbox.Remove())
 	}
 	if err := errors.Join(errs...); err != nil {
-		return err // something is still mounted: remove nothing below it
+		return err // do not delete files under a live mount
 	}
 	return os.RemoveAll(p.dir)
 }

@@ -14,7 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 )
 
-// checkProbe refuses what tryProbe cannot do.
+// validateProbe returns an error for a probe that runProbe does not support.
 func validateProbe(p *corev1.Probe) error {
 	if p == nil || p.TCPSocket != nil {
 		return nil
@@ -25,9 +25,10 @@ func validateProbe(p *corev1.Probe) error {
 	return nil
 }
 
-// watchProbe runs the probe every period until ctx ends, and calls changed
-// whenever the verdict turns: healthy after successThreshold successes in a
-// row, unhealthy after failureThreshold failures. It starts without a verdict.
+// watchProbe runs the probe once per period until ctx is done. It calls changed
+// with true after SuccessThreshold consecutive successes, and with false after
+// FailureThreshold consecutive failures. The initial state is neither healthy
+// nor unhealthy.
 func watchProbe(
 	ctx context.Context, p *corev1.Probe, ip string, c *corev1.Container, changed func(healthy bool, err error),
 ) {
@@ -53,7 +54,7 @@ func watchProbe(
 	}
 }
 
-// tryProbe asks once, from the node's network, as a kubelet does.
+// runProbe runs the probe once from the node's network, as a kubelet does.
 func runProbe(ctx context.Context, p *corev1.Probe, ip string, c *corev1.Container) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(max(p.TimeoutSeconds, 1))*time.Second)
 	defer cancel()
@@ -82,7 +83,8 @@ func runProbe(ctx context.Context, p *corev1.Probe, ip string, c *corev1.Contain
 	for _, h := range p.HTTPGet.HTTPHeaders {
 		request.Header.Add(h.Name, h.Value)
 	}
-	// A connection per probe: a kept one would tell nothing about accepting.
+	// Use a new connection for each probe. A reused connection would not show
+	// whether the container still accepts connections.
 	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
 	resp, err := client.Do(request)
 	if err != nil {
@@ -109,7 +111,7 @@ func probeAddress(ip string, port intstr.IntOrString, c *corev1.Container) (stri
 	return "", fmt.Errorf("container %s has no port %q", c.Name, port.StrVal)
 }
 
-// sleep waits, and tells whether ctx is still alive.
+// sleep waits for d. It returns false if ctx is done first.
 func sleep(ctx context.Context, d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()

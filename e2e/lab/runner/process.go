@@ -15,9 +15,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// spec is a process to be started in a container.
+// A processSpec describes a process to start in a container.
 type processSpec struct {
-	root     string // the container's root folder
+	root     string // the container's root directory
 	argv     []string
 	env      []string
 	dir      string
@@ -25,14 +25,18 @@ type processSpec struct {
 	hostname string
 }
 
-// process is one that runs. Its output goes to a writer given at the start.
+// A process is a running container process. Its output goes to the writers that
+// were passed to processSpec.start.
 type process struct {
-	cmd      *exec.Cmd
-	done     chan struct{}
-	exitCode int // exit code once done is closed; 128+n for signal n, as a shell says it
+	cmd  *exec.Cmd
+	done chan struct{}
+	// exitCode is valid once done is closed. As in a shell, it is 128+n if
+	// signal n killed the process.
+	exitCode int
 }
 
-// start runs s in the sandbox and copies what it prints to out.
+// start starts the process in sandbox and copies its output to stdout and
+// stderr.
 func (s processSpec) start(sandbox *Sandbox, stdin io.Reader, stdout, stderr io.Writer) (*process, error) {
 	path, err := s.lookPath()
 	if err != nil {
@@ -52,25 +56,25 @@ func (s processSpec) start(sandbox *Sandbox, stdin io.Reader, stdout, stderr io.
 	}
 	errPipe, errDone, err := s.outputPipe(stderr)
 	if err != nil {
-		_ = outPipe.Close() // gives up; the reason is err
+		_ = outPipe.Close() // err is returned instead
 		return nil, err
 	}
 	cmd.Stdout, cmd.Stderr = outPipe, errPipe
 	err = sandbox.Do(func() error { return withHostname(s.hostname, cmd.Start) })
-	_ = outPipe.Close() // the process has its own copies
+	_ = outPipe.Close() // the child has copies of the descriptors
 	_ = errPipe.Close()
 	if err != nil {
 		return nil, fmt.Errorf("starting %s: %w", strings.Join(s.argv, " "), err)
 	}
 	p := &process{cmd: cmd, done: make(chan struct{})}
 	go func() {
-		_ = cmd.Wait() // the state below says all that its error would
+		_ = cmd.Wait() // ProcessState has the same information
 		if status, ok := cmd.ProcessState.Sys().(syscall.WaitStatus); ok && status.Signaled() {
 			p.exitCode = 128 + int(status.Signal())
 		} else {
 			p.exitCode = cmd.ProcessState.ExitCode()
 		}
-		p.kill() // children left behind would hold the output open
+		p.kill() // leftover children would keep the pipes open
 		<-outDone
 		<-errDone
 		close(p.done)
@@ -78,10 +82,13 @@ func (s processSpec) start(sandbox *Sandbox, stdin io.Reader, stdout, stderr io.
 	return p, nil
 }
 
-// maxHostname is what Linux takes, and what a kubelet cuts the names of pods down to.
+// maxHostname is the longest host name that Linux accepts. A kubelet truncates
+// pod names to this length.
 const maxHostname = 63
 
-// named calls start while the current thread has a host name of its own, which the process that start makes keeps.
+// withHostname calls start while the current thread is in a new UTS namespace
+// with the given host name. A process that start creates inherits that
+// namespace.
 func withHostname(hostname string, start func() error) error {
 	home, err := os.Open("/proc/thread-self/ns/uts")
 	if err != nil {
@@ -98,9 +105,10 @@ func withHostname(hostname string, start func() error) error {
 	return errors.Join(err, unix.Setns(int(home.Fd()), unix.CLONE_NEWUTS))
 }
 
-// pipe returns the end that the process writes to. It belongs to the user of
-// the process: programs such as Envoy open /dev/stdout, that is this pipe,
-// anew, and that needs permission.
+// outputPipe returns the write end of a pipe that is copied to the writer to,
+// and a channel that is closed when the copy has finished. The pipe is owned by
+// the process's user, because programs such as Envoy reopen it as /dev/stdout,
+// which requires permission.
 func (s processSpec) outputPipe(to io.Writer) (*os.File, <-chan struct{}, error) {
 	r, w, err := os.Pipe()
 	if err != nil {
@@ -112,14 +120,14 @@ func (s processSpec) outputPipe(to io.Writer) (*os.File, <-chan struct{}, error)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		_, _ = io.Copy(to, r) // a reader that has gone must not stop the process
+		_, _ = io.Copy(to, r) // a failed writer must not block the process
 		_, _ = io.Copy(io.Discard, r)
 		_ = r.Close()
 	}()
 	return w, done, nil
 }
 
-// lookPath finds the program inside the root folder.
+// lookPath searches the PATH inside the root directory for the program.
 func (s processSpec) lookPath() (string, error) {
 	name := s.argv[0]
 	if strings.Contains(name, "/") {
@@ -140,17 +148,18 @@ func (s processSpec) lookPath() (string, error) {
 	return "", fmt.Errorf("%s: executable file not found in $PATH", name)
 }
 
-// signal reaches the main process only, as a container runtime does it.
+// signal sends s to the main process only, as a container runtime does.
 func (p *process) signal(s syscall.Signal) {
-	_ = p.cmd.Process.Signal(s) // it may have gone: that is what done is for
+	_ = p.cmd.Process.Signal(s) // the process may have exited
 }
 
-// kill ends the process and its children.
+// kill sends SIGKILL to the process and its children.
 func (p *process) kill() {
-	_ = syscall.Kill(-p.cmd.Process.Pid, syscall.SIGKILL) // as above
+	_ = syscall.Kill(-p.cmd.Process.Pid, syscall.SIGKILL) // the process may have exited
 }
 
-// user is whom the container runs as; root if nobody says otherwise.
+// containerUser returns the user and group that container c runs as. The
+// default is root.
 func containerUser(pod *corev1.Pod, c *corev1.Container) (uid, gid uint32) {
 	if s := pod.Spec.SecurityContext; s != nil {
 		if s.RunAsUser != nil {

@@ -11,34 +11,38 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Image says what stands in for a container image on this machine.
+// An Image describes the local substitute for a container image.
 type Image struct {
-	// Files maps absolute paths inside the image to files of this machine.
-	// They are the only ones in it, so programs must be static binaries.
+	// Files maps absolute paths in the image to files on this machine. The
+	// image contains no other files, so a program must be static or have its
+	// libraries listed here.
 	Files map[string]string
-	// Entrypoint and Env are as in an image's config; the pod's command and
-	// env come on top. The first word of the entrypoint is an absolute path.
+	// Entrypoint and Env have the same meaning as in an image's configuration.
+	// The container's command and env override them. The first element of
+	// Entrypoint must be an absolute path.
 	Entrypoint []string
 	Env        []string
-	// PullTime is how long each pod stays in ContainerCreating before it starts.
+	// PullTime is how long each pod stays in ContainerCreating before it
+	// starts.
 	PullTime time.Duration
 }
 
-// defaultPath is what images usually set.
+// defaultPath is the PATH that images typically set.
 const defaultPath = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
-// devices are bound from the machine into each root folder.
+// boundDevices lists the devices that are bind-mounted from the machine into
+// each root directory.
 var boundDevices = []string{"null", "zero", "full", "random", "urandom"}
 
-// mountRoot builds the root folder of a container at dir: image files, /dev,
-// /proc, name resolution, and the pod's volumes where the container wants
-// them. Undo with unmountRoot.
+// mountRoot builds the root directory of container c at dir. It contains the
+// image's files, /dev, /proc, the name resolution files, and the container's
+// volume mounts. Call unmountRoot to undo it.
 func mountRoot(
 	dir string, image Image, c *corev1.Container, volumes map[string]string, hosts, resolvConf string,
 ) error {
-	// First everything that is a plain file or a place to mount something
-	// on: after the remount below nothing can be added.
-	targets := map[string]string{} // absolute path inside -> source
+	// Create all plain files and mount points first. Nothing can be added after
+	// the read-only remount below.
+	targets := map[string]string{} // path in the container to source path
 	for inside, source := range image.Files {
 		targets[inside] = source
 	}
@@ -97,11 +101,12 @@ func mountRoot(
 	return nil
 }
 
-// unmountRoot takes away what mountRoot made. The mounts go as one tree, also
-// when a process still has files open in it.
+// unmountRoot removes the root directory that mountRoot built. It detaches all
+// mounts together, even if a process still has files open in them.
 func unmountRoot(dir string) error {
 	err := unix.Unmount(dir, unix.MNT_DETACH)
-	if err != nil && err != unix.EINVAL && err != unix.ENOENT { // not mounted, not even made
+	// Ignore if not mounted or never created.
+	if err != nil && err != unix.EINVAL && err != unix.ENOENT {
 		return fmt.Errorf("unmounting %s: %w", dir, err)
 	}
 	return os.RemoveAll(dir)

@@ -18,49 +18,58 @@ import (
 	"k8s.io/client-go/tools/cache"
 )
 
-// mirror marks a pod whose process the runner did not start and does not end:
-// it is only represented, with the node's own address. (A kubelet shows its
-// static pods this way.)
+// mirrorAnnotation marks a pod whose process the runner neither starts nor
+// stops. The runner only reports the pod's status, with the node's address. A
+// kubelet represents its static pods in the same way.
 const mirrorAnnotation = corev1.MirrorPodAnnotationKey
 
-// Runner is the kubelet of one node. Fill in the fields, then call Run once.
+// A Runner is the kubelet of one node. Set the exported fields and then call
+// Run once.
 type Runner struct {
-	Client  kubernetes.Interface
-	Node    string // name of the node; every pod without a node is bound to it
+	Client kubernetes.Interface
+	// Node is the name of the node. Every unscheduled pod is bound to it.
+	Node    string
 	Network *Network
-	// Dir is where root folders, volumes and logs are kept; it has to be
-	// on a file system that can be bind-mounted.
+	// Dir is the directory for root file systems, volumes and logs. It must be
+	// on a file system that supports bind mounts.
 	Dir string
-	// Images by the exact text of the pod's image field.
+	// Images holds the available images, keyed by the exact value of a
+	// container's image field.
 	Images map[string]Image
-	// Hosts are lines for the pods' /etc/hosts.
+	// Hosts holds additional lines for each pod's /etc/hosts.
 	Hosts string
-	// Nameserver answers the pods' DNS requests; short names are looked up in the domains that a kubelet names. Not valid: there is no DNS.
+	// Nameserver is the DNS server for pods, which get the same search domains
+	// as from a kubelet. If it is the zero value, pods have no DNS.
 	Nameserver netip.Addr
-	// Env are variables that all containers have, as a kubelet's are that say where the API server is.
+	// Env holds environment variables for all containers, such as those with
+	// which a kubelet announces the API server's address.
 	Env []string
-	// Attach, if set, is called when a pod has its network and before its
-	// containers start, again and again until it succeeds; the function that
-	// it returns with success is called when they have ended. What CNI plugin
-	// and node proxy do belongs here.
+	// Attach, if non-nil, does the work of a CNI plugin and a node proxy. It is
+	// called after a pod has its network and before its containers start, and
+	// is retried until it succeeds. The returned detach function is called
+	// after the containers have exited.
 	Attach func(context.Context, *corev1.Pod, *Sandbox) (detach func(), err error)
 	Logf   func(format string, args ...any)
 
-	mu        sync.Mutex
-	pods      map[types.UID]*pod
-	lastExits map[string]Exit // by namespace/name; the last exit of each pod's first container
+	mu   sync.Mutex
+	pods map[types.UID]*pod
+	// lastExits holds the last exit of each pod's first container, keyed by
+	// namespace/name.
+	lastExits map[string]Exit
 	wg        sync.WaitGroup
 }
 
-// Exit tells how a container's process ended.
+// An Exit describes how a container's process exited.
 type Exit struct {
-	Code         int           // 128+n for signal n
-	SignaledAt   time.Time     // when it got SIGTERM because its pod was deleted; zero if it ended by itself
-	ShutdownTime time.Duration // from then to the end
+	Code int // 128+n for signal n
+	// SignaledAt is when the process was sent SIGTERM because its pod was
+	// deleted. It is zero if the process exited for another reason.
+	SignaledAt   time.Time
+	ShutdownTime time.Duration // from SignaledAt to the exit
 }
 
-// Run serves until ctx ends, then kills what still runs. It registers the
-// node first.
+// Run registers the node and runs its pods until ctx is done. It then kills the
+// remaining processes.
 func (r *Runner) Run(ctx context.Context) error {
 	r.mu.Lock()
 	r.pods, r.lastExits = map[types.UID]*pod{}, map[string]Exit{}
@@ -88,8 +97,8 @@ func (r *Runner) Run(ctx context.Context) error {
 	return nil
 }
 
-// LastExit tells how the main process of a pod last ended; also of a pod that
-// is gone.
+// LastExit returns the last exit of a pod's first container, even if the pod
+// has been deleted. It returns false if that container has never exited.
 func (r *Runner) LastExit(namespace, name string) (Exit, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -97,13 +106,13 @@ func (r *Runner) LastExit(namespace, name string) (Exit, bool) {
 	return e, ok
 }
 
-// Log returns the file with what the containers of a pod have printed; it
-// outlives the pod.
+// LogPath returns the path of the file that holds the output of a pod's
+// containers. The file outlives the pod.
 func (r *Runner) LogPath(namespace, name string) string {
 	return filepath.Join(r.Dir, "logs", namespace+"_"+name+".log")
 }
 
-// Sandbox returns the network of a running pod.
+// Sandbox returns the network namespace of a running pod.
 func (r *Runner) Sandbox(namespace, name string) (*Sandbox, error) {
 	p := r.findPod(namespace, name)
 	if p == nil {
@@ -117,8 +126,8 @@ func (r *Runner) Sandbox(namespace, name string) (*Sandbox, error) {
 	return p.sandbox, nil
 }
 
-// Kill ends, as an accident would, the main process of a pod's first
-// container; it is then restarted like any that ended.
+// Kill simulates a crash by killing the process of a pod's first container. The
+// container is then restarted according to the pod's restart policy.
 func (r *Runner) Kill(namespace, name string) error {
 	p := r.findPod(namespace, name)
 	if p == nil {
@@ -161,7 +170,7 @@ func (r *Runner) registerNode(ctx context.Context, kubeletPort int) error {
 	return err
 }
 
-// observe is told of every pod, new or changed.
+// onPodChanged handles the informer's event for a new or updated pod.
 func (r *Runner) onPodChanged(ctx context.Context, object any) {
 	seen, ok := object.(*corev1.Pod)
 	if !ok || ctx.Err() != nil {
@@ -184,7 +193,7 @@ func (r *Runner) onPodChanged(ctx context.Context, object any) {
 		return
 	}
 	p := newPod(r, seen)
-	p.update(seen) // it may be on its way out already
+	p.update(seen) // the pod may already be terminating
 	r.pods[seen.UID] = p
 	r.wg.Go(func() {
 		p.run(ctx)
@@ -194,8 +203,8 @@ func (r *Runner) onPodChanged(ctx context.Context, object any) {
 	})
 }
 
-// forget is told of pods that are gone from the API, which for a running one
-// means that it was deleted by force.
+// onPodDeleted handles a pod that was removed from the API. If the pod is still
+// running, it was force-deleted and is stopped without a grace period.
 func (r *Runner) onPodDeleted(object any) {
 	if tombstone, ok := object.(cache.DeletedFinalStateUnknown); ok {
 		object = tombstone.Obj
@@ -211,20 +220,21 @@ func (r *Runner) onPodDeleted(object any) {
 	}
 }
 
-// bind does what a scheduler would.
+// bindPod assigns p to the node, as a scheduler would.
 func (r *Runner) bindPod(ctx context.Context, p *corev1.Pod) {
 	err := r.Client.CoreV1().Pods(p.Namespace).Bind(ctx, &corev1.Binding{
 		ObjectMeta: metav1.ObjectMeta{Name: p.Name, UID: p.UID},
 		Target:     corev1.ObjectReference{Kind: "Node", Name: r.Node},
 	}, metav1.CreateOptions{})
 	if err != nil && ctx.Err() == nil {
-		// It may have been deleted or bound meanwhile; if not, the next
-		// change of the pod brings us here again.
+		// The pod may have been deleted or bound in the meantime. If not, its
+		// next change triggers another attempt.
 		r.Logf("binding pod %s/%s: %v", p.Namespace, p.Name, err)
 	}
 }
 
-// resolvConf is the /etc/resolv.conf of a namespace's pods.
+// resolvConf returns the contents of /etc/resolv.conf for the pods in
+// namespace.
 func (r *Runner) resolvConf(namespace string) string {
 	if !r.Nameserver.IsValid() {
 		return ""
@@ -242,7 +252,7 @@ func (r *Runner) openLog(namespace, name string) (*os.File, error) {
 	return os.OpenFile(file, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 }
 
-// image finds what stands in for an image.
+// image returns the entry in r.Images for name.
 func (r *Runner) image(name string) (Image, error) {
 	image, ok := r.Images[name]
 	if !ok {

@@ -12,7 +12,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// report writes the pod's status whenever it has changed, until ctx ends.
+// reportStatus writes the pod's status to the API whenever it changes, until
+// ctx is done.
 func (p *pod) reportStatus(ctx context.Context) {
 	var written corev1.PodStatus
 	for {
@@ -39,7 +40,7 @@ func (p *pod) reportStatus(ctx context.Context) {
 
 func (p *pod) patchStatus(ctx context.Context, status corev1.PodStatus) error {
 	patch, err := json.Marshal(map[string]any{
-		"metadata": map[string]any{"uid": p.uid}, // not another pod of that name
+		"metadata": map[string]any{"uid": p.uid}, // do not patch a newer pod of the same name
 		"status":   status,
 	})
 	if err != nil {
@@ -50,7 +51,7 @@ func (p *pod) patchStatus(ctx context.Context, status corev1.PodStatus) error {
 	return err
 }
 
-// remove takes the pod out of the API, after which its name is free again.
+// deleteFromAPI deletes the pod's API object, which frees its name.
 func (p *pod) deleteFromAPI(ctx context.Context) {
 	var now int64
 	uid := p.uid
@@ -62,8 +63,8 @@ func (p *pod) deleteFromAPI(ctx context.Context) {
 	}
 }
 
-// status describes the pod as it is. Times of conditions that did not turn
-// are taken from before.
+// status returns the pod's current status. Conditions that have not changed
+// keep their transition times from before.
 func (p *pod) status(before corev1.PodStatus) corev1.PodStatus {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -140,7 +141,7 @@ func newPodCondition(
 	return c
 }
 
-// status describes the container; the pod's lock is held.
+// status returns the container's current status. The caller must hold c.pod.mu.
 func (c *container) status(object *corev1.Pod) corev1.ContainerStatus {
 	s := corev1.ContainerStatus{
 		Name: c.spec.Name, Image: c.spec.Image, ImageID: c.spec.Image,

@@ -16,22 +16,22 @@ import (
 	"k8s.io/client-go/kubernetes"
 )
 
-// contents are the files of a volume by relative path.
+// volumeFiles holds the contents of a volume's files by relative path.
 type volumeFiles map[string][]byte
 
-// volumeSource reads what the volumes of a pod hold out of the API.
+// A volumeSource reads the contents of a pod's volumes from the API.
 type volumeSource struct {
 	client  kubernetes.Interface
 	podInfo downwardAPI
-	// tokens remembers what TokenRequest answered: a volume is refreshed
-	// every few seconds, a token lives for hours.
+	// tokens caches service account tokens by audience, because a volume is
+	// refreshed every few seconds while a token is valid for hours.
 	tokens map[string][]byte
 }
 
 // read returns the files of v, or nil for an emptyDir.
 func (s *volumeSource) read(ctx context.Context, v corev1.VolumeSource) (volumeFiles, error) {
 	switch {
-	case v.EmptyDir != nil, v == corev1.VolumeSource{}: // the API's default
+	case v.EmptyDir != nil, v == corev1.VolumeSource{}: // emptyDir is the API's default
 		return nil, nil
 	case v.ConfigMap != nil:
 		return s.configMap(ctx, v.ConfigMap.LocalObjectReference, v.ConfigMap.Items, v.ConfigMap.Optional)
@@ -105,7 +105,8 @@ func ignoreMissingIfOptional(err error, optional *bool) error {
 	return err
 }
 
-// pick keeps the listed keys under their listed paths, or all keys if none is listed.
+// selectKeys returns the keys listed in items under their listed paths, or all
+// keys if items is empty.
 func selectKeys(all volumeFiles, items []corev1.KeyToPath, objectName string, optional *bool) (volumeFiles, error) {
 	if len(items) == 0 {
 		return all, nil
@@ -136,9 +137,9 @@ func (s *volumeSource) downwardFiles(items []corev1.DownwardAPIVolumeFile) (volu
 	return all, nil
 }
 
-// token asks the API server for a token bound to the pod, once per audience. A
-// kubelet would renew it at 80 % of its life; the 12 hours that a waypoint asks
-// for are longer than any test.
+// token returns a service account token that is bound to the pod, requesting
+// one per audience. A kubelet would renew it at 80% of its lifetime, but the 12
+// hours that a waypoint requests are longer than any test.
 func (s *volumeSource) token(ctx context.Context, p *corev1.ServiceAccountTokenProjection) ([]byte, error) {
 	if t, ok := s.tokens[p.Audience]; ok {
 		return t, nil
@@ -161,14 +162,14 @@ func (s *volumeSource) token(ctx context.Context, p *corev1.ServiceAccountTokenP
 	return s.tokens[p.Audience], nil
 }
 
-// dataLink is the link that makes an update of all files of a volume one
-// rename: every file is a link into it.
+// dataLink is the name of the symlink through which all files of a volume are
+// linked, so that a single rename updates all of them.
 const dataLink = "..data"
 
-// publish makes files the content of the volume at dir, all at once, in the
-// layout that a kubelet uses, because programs that watch such files have to
-// cope with it: name -> ..data/name, ..data -> ..N. Nothing is touched if
-// nothing changed.
+// writeVolumeAtomically replaces the contents of the volume at dir with files.
+// It uses the kubelet's layout (name -> ..data/name, ..data -> ..N), because
+// programs that watch such files must handle that layout. It does nothing if
+// the files are unchanged.
 func writeVolumeAtomically(dir string, files volumeFiles, generation int) error {
 	if isVolumeCurrent(dir, files) {
 		return nil
@@ -186,7 +187,7 @@ func writeVolumeAtomically(dir string, files volumeFiles, generation int) error 
 	if err := os.MkdirAll(filepath.Join(dir, version), 0o755); err != nil {
 		return err
 	}
-	old, _ := os.Readlink(filepath.Join(dir, dataLink)) // none yet: nothing to remove
+	old, _ := os.Readlink(filepath.Join(dir, dataLink)) // empty on the first write
 	next := filepath.Join(dir, dataLink+"_tmp")
 	if err := os.Symlink(version, next); err != nil {
 		return err
@@ -213,8 +214,9 @@ func writeVolumeAtomically(dir string, files volumeFiles, generation int) error 
 	return nil
 }
 
-// same tells whether the volume at dir holds these files already. A file that
-// has gone from files is not noticed: no source here takes a file away.
+// isVolumeCurrent reports whether the volume at dir already contains files. It
+// does not detect a file that was removed from files, because no volume source
+// here removes files.
 func isVolumeCurrent(dir string, files volumeFiles) bool {
 	for path, data := range files {
 		held, err := os.ReadFile(filepath.Join(dir, dataLink, path))

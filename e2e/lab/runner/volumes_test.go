@@ -11,8 +11,8 @@ import (
 	"k8s.io/client-go/kubernetes/fake"
 )
 
-// A reader that holds a volume open sees the old or the new files, and the
-// files keep their names: that is what the links are for.
+// TestWriteVolumeAtomically verifies that an update switches a volume's files
+// to the new version through the ..data link, while the files keep their names.
 func TestWriteVolumeAtomically(t *testing.T) {
 	dir := t.TempDir()
 	read := func(name string) string {
@@ -35,7 +35,8 @@ func TestWriteVolumeAtomically(t *testing.T) {
 		t.Errorf("..data -> %q, %v", link, err)
 	}
 
-	// The same again changes nothing; other content changes the version.
+	// Writing the same contents again keeps the version, and different contents
+	// change it.
 	if err := writeVolumeAtomically(dir, volumeFiles{"root.pem": []byte("one"), "sub/token": []byte("t")},
 		2); err != nil {
 		t.Fatal(err)

@@ -7,7 +7,9 @@ import (
 	"sync"
 )
 
-// accept serves each connection of a listener, until that is closed: then it cuts them, and waits for their ends.
+// acceptLoop calls serve in a new goroutine for each connection on listener.
+// When the listener is closed, it closes the open connections and waits for
+// their goroutines.
 func acceptLoop(listener net.Listener, serve func(context.Context, net.Conn)) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	var connections sync.WaitGroup
@@ -22,17 +24,19 @@ func acceptLoop(listener net.Listener, serve func(context.Context, net.Conn)) er
 			return err
 		}
 		connections.Go(func() {
-			stop := context.AfterFunc(ctx, func() { _ = conn.Close() }) // cuts what is open
+			// Unblocks serve on shutdown.
+			stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 			defer stop()
 			serve(ctx, conn)
 		})
 	}
 }
 
-// refuse ends a connection as a ztunnel does that takes none: by a reset.
+// resetConn closes conn with a TCP reset, as ztunnel does when it rejects a
+// connection.
 func resetConn(conn net.Conn) error {
 	if tcp, ok := conn.(*net.TCPConn); ok {
-		_ = tcp.SetLinger(0) // without it, the client sees an end
+		_ = tcp.SetLinger(0) // otherwise the client would see EOF
 	}
 	return conn.Close()
 }

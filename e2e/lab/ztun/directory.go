@@ -15,23 +15,28 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// AddressType is the type of the resources by which a ztunnel learns of the mesh.
+// AddressType is the xDS type URL of the service and workload resources that
+// istiod sends to a ztunnel.
 const AddressType = "type.googleapis.com/istio.workload.Address"
 
-// Directory is what istiod tells a ztunnel: the services and the workloads of the mesh, and who may connect to whom. It is the handler of a client that
-// has subscribed to all of [AddressType] and [PolicyType]. It knows one network: no gateways lead to others. Safe for concurrent use.
+// A Directory holds the configuration that istiod sends to a ztunnel: the
+// services, workloads and L4 policies of the mesh. It is the handler for an xDS
+// client with wildcard subscriptions to [AddressType] and [PolicyType]. It
+// supports only a single network. It is safe for concurrent use.
 type Directory struct {
 	mu        sync.RWMutex
-	services  map[string]*workloadapi.Service // by name on the wire; so below
+	services  map[string]*workloadapi.Service // all three maps are keyed by resource name
 	workloads map[string]*workloadapi.Workload
 	policies  map[string]*security.Authorization
-	admitted  map[*admittedConn]bool // connections that were admitted
+	admitted  map[*admittedConn]bool // open connections that policy allowed
 
-	// Resolve returns an address of a workload that has only a name. Nil: there are none.
+	// Resolve returns an address for a workload that has only a host name. If
+	// it is nil, such workloads are unreachable.
 	Resolve func(host string) (netip.Addr, error)
 }
 
-// Apply takes what has changed, and cuts the connections that are no longer allowed.
+// Apply applies an xDS update and closes the connections that the policies no
+// longer allow.
 func (d *Directory) Apply(u *xdsclient.Update) (rejected []xdsclient.Rejection) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -68,16 +73,20 @@ func (d *Directory) Apply(u *xdsclient.Update) (rejected []xdsclient.Rejection) 
 	return rejected
 }
 
-// Hop is where a connection goes next.
+// A Hop is the next hop of a connection.
 type Hop struct {
 	Address string // IP:port to connect to
-	// Authority is what the CONNECT names. Empty: the next hop does not speak HBONE, and gets the connection as it is.
+	// Authority is the authority of the CONNECT request. If it is empty, the
+	// next hop does not use HBONE and the connection is forwarded unchanged.
 	Authority string
-	Peer      string // the identity that the next hop has to show
+	Peer      string // the identity that the next hop must present
 }
 
-// Route decides as ztunnel does where a connection goes that was meant for an address: through the waypoint of the service or workload behind it;
-// without one to the pod, for a service to any that is healthy; and as it is if the mesh does not know the address. Without a directory, it knows none.
+// Route returns the next hop for a connection to the address to, as ztunnel
+// would choose it. If the service or workload at that address has a waypoint,
+// the next hop is the waypoint. Otherwise it is the workload, or any healthy
+// workload of the service. An address that is not in the mesh is passed
+// through, as is every address if d is nil.
 func (d *Directory) Route(to netip.AddrPort) (Hop, error) {
 	if d == nil {
 		return Hop{Address: to.String()}, nil
@@ -104,7 +113,8 @@ func (d *Directory) Route(to netip.AddrPort) (Hop, error) {
 	return d.hopToWorkload(w, uint32(to.Port()))
 }
 
-// service returns the one that an address belongs to: its own, or one of the smallest block that has it. Nil: it is no service's.
+// serviceByIP returns the service with the longest address prefix that contains
+// ip, or nil if there is none.
 func (d *Directory) serviceByIP(ip netip.Addr) (found *workloadapi.Service) {
 	bits := -1
 	for _, s := range d.services {
@@ -122,8 +132,9 @@ func (d *Directory) serviceByIP(ip netip.Addr) (found *workloadapi.Service) {
 	return found
 }
 
-// Lookup returns the addresses of a service, for a headless one those of its healthy pods, and whether there is such a service: one of that name, or else
-// one for all names that end so (*.example.com).
+// Lookup returns the addresses of the service named host, or of its healthy
+// pods if it is headless, and reports whether the service exists. If no service
+// has that exact name, Lookup tries wildcard names such as *.example.com.
 func (d *Directory) Lookup(host string) (addresses []netip.Addr, ok bool) {
 	d.mu.RLock()
 	defer d.mu.RUnlock()
@@ -164,7 +175,8 @@ func (d *Directory) lookupExact(host string) (addresses []netip.Addr, ok bool) {
 	return addresses, ok
 }
 
-// waypointOf returns the waypoint for the next connection to a service, nil if it has none.
+// pickWaypoint returns the waypoint for the next connection to s, chosen by
+// weight if there are several. It returns nil if s has no waypoint.
 func pickWaypoint(s *workloadapi.Service) *workloadapi.GatewayAddress {
 	sum := uint32(0)
 	for _, w := range s.WeightedWaypoints {
@@ -173,7 +185,7 @@ func pickWaypoint(s *workloadapi.Service) *workloadapi.GatewayAddress {
 	if sum == 0 {
 		return s.Waypoint
 	}
-	at := rand.Uint32N(sum) //nolint:gosec // it shares out connections
+	at := rand.Uint32N(sum) // only for load balancing
 	for _, w := range s.WeightedWaypoints {
 		if at < w.Weight {
 			return w.Destination
@@ -183,7 +195,7 @@ func pickWaypoint(s *workloadapi.Service) *workloadapi.GatewayAddress {
 	return s.Waypoint
 }
 
-// through leads to a waypoint, which is to connect to the address itself.
+// hopViaWaypoint returns a hop to waypoint, with to as the CONNECT authority.
 func (d *Directory) hopViaWaypoint(waypoint *workloadapi.GatewayAddress, to netip.AddrPort) (Hop, error) {
 	for _, s := range d.services {
 		host, ip := waypoint.GetHostname(), waypoint.GetAddress()
@@ -200,7 +212,7 @@ func (d *Directory) hopViaWaypoint(waypoint *workloadapi.GatewayAddress, to neti
 	return Hop{}, fmt.Errorf("the waypoint of %v, %v, is not known", to, waypoint)
 }
 
-// endpoint leads to one of a service's healthy workloads.
+// hopToEndpoint returns a hop to a randomly chosen healthy workload of s.
 func (d *Directory) hopToEndpoint(s *workloadapi.Service, port uint32) (Hop, error) {
 	type target struct {
 		w    *workloadapi.Workload
@@ -220,17 +232,17 @@ func (d *Directory) hopToEndpoint(s *workloadapi.Service, port uint32) (Hop, err
 	if len(targets) == 0 {
 		return Hop{}, fmt.Errorf("service %s has no healthy workload for port %d", serviceKey(s), port)
 	}
-	chosen := targets[rand.IntN(len(targets))] //nolint:gosec // as above
+	chosen := targets[rand.IntN(len(targets))] // only for load balancing
 	return d.hopToWorkload(chosen.w, chosen.port)
 }
 
-// direct leads to a workload.
+// hopToWorkload returns a hop directly to w.
 func (d *Directory) hopToWorkload(w *workloadapi.Workload, port uint32) (Hop, error) {
 	ip, err := d.addressOf(w)
 	if err != nil {
 		return Hop{}, fmt.Errorf("workload %s: %w", w.Uid, err)
 	}
-	to := netip.AddrPortFrom(ip, uint16(port)).String() //nolint:gosec // a port
+	to := netip.AddrPortFrom(ip, uint16(port)).String() // a port fits in uint16
 	if w.TunnelProtocol != workloadapi.TunnelProtocol_HBONE {
 		return Hop{Address: to, Peer: identityOf(w)}, nil
 	}
@@ -251,7 +263,8 @@ func (d *Directory) addressOf(w *workloadapi.Workload) (netip.Addr, error) {
 	return netip.Addr{}, errors.New("it has no address")
 }
 
-// identityOf fills in what istiod elides.
+// identityOf returns the SPIFFE ID of w, using the defaults for the fields that
+// istiod omits.
 func identityOf(w *workloadapi.Workload) string {
 	or := func(value, otherwise string) string {
 		if value == "" {
@@ -274,7 +287,8 @@ func containsAddress(addresses []*workloadapi.NetworkAddress, ip []byte) bool {
 	return false
 }
 
-// workload returns the one whose own address it is, not that of a node with others on it; nil if there is none.
+// workloadByIP returns the workload that has the address ip, or nil if there is
+// none. It skips host-network workloads, which share their node's address.
 func (d *Directory) workloadByIP(ip netip.Addr) *workloadapi.Workload {
 	for _, w := range d.workloads {
 		if w.NetworkMode == workloadapi.NetworkMode_HOST_NETWORK {

@@ -1,20 +1,21 @@
-// Package ztun is what the lab has in the place of ztunnel: just enough of the
-// node proxy to send HTTP through a waypoint and to receive what the waypoint
-// sends on.
+// Package ztun is the lab's substitute for ztunnel. It implements just enough
+// of the node proxy to send traffic through a waypoint and to receive the
+// traffic that the waypoint forwards.
 //
-//   - [Fetch] gets a workload's certificate from istiod, the way any proxy does:
-//     CSR, service account token, IstioCertificateService.
-//   - [Server] is a destination's side: it terminates HBONE (TLS 1.3 with the
-//     workload's certificate, HTTP/2 CONNECT) for one pod address and connects
-//     to the application on it, if the workload's L4 policies allow the client.
-//     [Inbound] does so for clients outside of the mesh.
-//   - [Pool] is a source's side: it opens tunnels through a waypoint or straight
-//     to a pod, keeps the connection, and moves to a new one when the peer says
-//     GOAWAY.
-//   - [Outbound] is a source's side for programs that know nothing of the mesh: it takes the connections that they open ([Capture]), and a
-//     [Directory], which istiod fills, says where each goes.
+//   - [CA.Fetch] gets a workload certificate from istiod as any proxy does, by
+//     sending a CSR and a service account token to IstioCertificateService.
+//   - [Server] is the destination side. It terminates HBONE (HTTP/2 CONNECT
+//     over TLS 1.3 with the workload's certificate) for one pod and connects to
+//     the application if the workload's L4 policies allow the client. [Inbound]
+//     does the same for clients outside the mesh.
+//   - [Pool] is the source side. It opens tunnels through a waypoint or
+//     directly to a pod, reuses the connection, and switches to a new one when
+//     the peer sends GOAWAY.
+//   - [Outbound] is the source side for programs that are unaware of the mesh.
+//     It accepts their redirected connections (see [Capture]) and routes each
+//     one according to a [Directory], which istiod populates.
 //
-// It is test equipment, written to be read. On the wire it is package peer: as
-// strict as a real ztunnel. It does not know other networks, or speak for more
-// than one workload at a time.
+// The package is for tests and favors readability. It uses [hbonepeer.Conn] on
+// the wire, which is as strict as a real ztunnel. It does not support multiple
+// networks, and each instance acts for only one workload.
 package ztun

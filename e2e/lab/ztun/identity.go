@@ -21,23 +21,24 @@ import (
 	securityv1 "istio.io/api/security/v1alpha1"
 )
 
-// Identity is a workload's certificate and the roots of its mesh.
+// An Identity is a workload's certificate together with the root certificates
+// of its mesh.
 type Identity struct {
 	SPIFFE      string
 	Certificate tls.Certificate
 	Roots       *x509.CertPool
 }
 
-// CA says where certificates come from.
+// A CA describes how to reach istiod's certificate authority.
 type CA struct {
-	Address    string // of istiod's TLS port, IP:15012
-	ServerName string // in istiod's certificate
-	RootPEM    []byte // of the ConfigMap istio-ca-root-cert
-	Cluster    string // istiod's name of this cluster
+	Address    string // istiod's TLS address, IP:15012
+	ServerName string // a name in istiod's certificate
+	RootPEM    []byte // from the ConfigMap istio-ca-root-cert
+	Cluster    string // istiod's name for this cluster
 }
 
-// Fetch asks the CA for a certificate that is valid for validity. The token
-// must be one of the service account in spiffe, for the audience istio-ca.
+// Fetch requests a certificate for spiffe with the given validity. The token
+// must belong to the service account in spiffe and have the audience istio-ca.
 func (ca CA) Fetch(ctx context.Context, spiffe, token string, validity time.Duration) (*Identity, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -61,7 +62,7 @@ func (ca CA) Fetch(ctx context.Context, spiffe, token string, validity time.Dura
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = conn.Close() }() // one call was all
+	defer func() { _ = conn.Close() }() // the connection is used for one call
 	ctx = metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+token, "ClusterID", ca.Cluster)
 	resp, err := securityv1.NewIstioCertificateServiceClient(conn).CreateCertificate(ctx,
 		&securityv1.IstioCertificateRequest{
@@ -72,7 +73,7 @@ func (ca CA) Fetch(ctx context.Context, spiffe, token string, validity time.Dura
 		return nil, fmt.Errorf("certificate for %s: %w", spiffe, err)
 	}
 
-	// The chain, leaf first; the last one is the root.
+	// The chain starts with the leaf and ends with the root.
 	chain := resp.CertChain
 	if len(chain) < 2 {
 		return nil, fmt.Errorf("certificate for %s: a chain of %d", spiffe, len(chain))
@@ -86,9 +87,10 @@ func (ca CA) Fetch(ctx context.Context, spiffe, token string, validity time.Dura
 	return identity, nil
 }
 
-// tlsConfig is that of a mesh peer, on either side: TLS 1.3, h2, no session
-// resumption, and a certificate that the mesh's root has signed. SPIFFE
-// certificates carry no host name, so the usual check of it is replaced.
+// tlsConfig returns the TLS configuration for either side of an HBONE
+// connection: TLS 1.3, h2, no session resumption, and a peer certificate signed
+// by the mesh root. SPIFFE certificates have no host name, so the peer's
+// identity is compared with wantPeer instead, unless wantPeer is empty.
 func (id *Identity) tlsConfig(wantPeer string) *tls.Config {
 	return &tls.Config{
 		Certificates:           []tls.Certificate{id.Certificate},
@@ -97,14 +99,15 @@ func (id *Identity) tlsConfig(wantPeer string) *tls.Config {
 		ClientAuth:             tls.RequireAndVerifyClientCert,
 		ClientCAs:              id.Roots,
 		SessionTicketsDisabled: true,
-		InsecureSkipVerify:     true, // of the name; VerifyConnection checks the chain
+		InsecureSkipVerify:     true, // VerifyConnection checks the chain instead
 		VerifyConnection: func(state tls.ConnectionState) error {
 			return verifyPeer(state.PeerCertificates, id.Roots, wantPeer)
 		},
 	}
 }
 
-// verifyPeer checks the chain and, unless want is empty, the identity.
+// verifyPeer verifies chain against roots and, unless want is empty, checks
+// that the leaf has the SPIFFE ID want.
 func verifyPeer(chain []*x509.Certificate, roots *x509.CertPool, want string) error {
 	if len(chain) == 0 {
 		return errors.New("the peer shows no certificate")
@@ -131,7 +134,7 @@ func spiffeOf(c *x509.Certificate) string {
 	return c.URIs[0].String()
 }
 
-// PeerOf returns the SPIFFE ID and the certificate at the other end of an HBONE
+// peerOf returns the SPIFFE ID and the leaf certificate of the peer of an HBONE
 // connection.
 func peerOf(conn net.Conn) (string, *x509.Certificate) {
 	secured, ok := conn.(*tls.Conn)

@@ -7,20 +7,23 @@ import (
 	"net/netip"
 )
 
-// InboundPort is where [Capture] leads what comes to a pod from outside of the mesh.
+// InboundPort is the port to which [Capture] redirects connections that reach a
+// pod from outside the mesh.
 const InboundPort = 15006
 
-// Inbound is a destination's side for clients that are not in the mesh: what they send reaches the application if the policies allow clients without
-// an identity.
+// Inbound is the destination side for clients outside the mesh. It forwards
+// their connections to the application if the policies allow clients without an
+// identity.
 type Inbound struct {
 	Directory *Directory
-	// Dial reaches the application; it is given IP:port.
+	// Dial connects to the application at address, an IP:port.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
-	// Logf is told of connections that fail.
+	// Logf logs failed connections.
 	Logf func(format string, args ...any)
 }
 
-// Serve accepts redirected connections until the listener is closed, then cuts them.
+// Serve accepts redirected connections until listener is closed, and then
+// closes them.
 func (i *Inbound) Serve(listener net.Listener) error {
 	return acceptLoop(listener, func(ctx context.Context, conn net.Conn) {
 		if err := i.serve(ctx, conn); err != nil && ctx.Err() == nil {
@@ -47,11 +50,11 @@ func (i *Inbound) serve(ctx context.Context, conn net.Conn) error {
 	return nil
 }
 
-// remote is the address at the other end.
+// remoteIP returns the IP address of the peer of conn.
 func remoteIP(conn net.Conn) netip.Addr {
 	address, err := netip.ParseAddrPort(conn.RemoteAddr().String())
 	if err != nil {
-		return netip.Addr{} // a tunnel's
+		return netip.Addr{} // a tunnel has no remote IP
 	}
 	return address.Addr().Unmap()
 }

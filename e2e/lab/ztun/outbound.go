@@ -16,14 +16,18 @@ import (
 )
 
 const (
-	// OutboundPort is where [Capture] leads what programs of a pod send.
+	// OutboundPort is the port to which [Capture] redirects a pod's outbound
+	// connections.
 	OutboundPort = 15001
-	// OwnMark is on the packets of whoever sends them on.
+	// BypassMark is the packet mark that exempts the proxy's own connections
+	// from redirection.
 	BypassMark = 0x539
 )
 
-// redirection leads the TCP connections that leave a pod to OutboundPort, but for those with OwnMark, and those that come to it from elsewhere to
-// InboundPort, but for tunnels and for what the node sends, which are probes.
+// captureAllRules is the iptables template that redirects a pod's TCP
+// connections. Outbound connections go to OutboundPort unless they have
+// BypassMark. Inbound connections go to InboundPort, except for HBONE
+// connections and the node's probes.
 const captureAllRules = `*nat
 -A PREROUTING -s %[4]v -j ACCEPT
 -A PREROUTING -p tcp ! --dport %[5]d -j REDIRECT --to-ports %[3]d
@@ -33,26 +37,30 @@ const captureAllRules = `*nat
 COMMIT
 `
 
-// Capture redirects the connections of programs in the current network namespace, those that they open and those that they get. It may be called again.
-// It needs iptables.
+// Capture redirects the inbound and outbound TCP connections of the current
+// network namespace, except for connections from node. It may be called more
+// than once. It requires iptables.
 func Capture(node netip.Addr) error {
 	return restoreIptables(fmt.Sprintf(captureAllRules, BypassMark, OutboundPort, InboundPort, node, HBONEPort))
 }
 
-// outbound leads those TCP connections to OutboundPort that go to a block of addresses, but for those with OwnMark.
+// capturePrefixRules is the iptables template that redirects outbound TCP
+// connections for one address prefix to OutboundPort, unless they have
+// BypassMark.
 const capturePrefixRules = `*nat
 -A OUTPUT -p tcp -d %[3]v -m mark ! --mark %[1]d -j REDIRECT --to-ports %[2]d
 COMMIT
 `
 
-// CaptureTo redirects the connections that programs in the current network namespace open to a block of addresses, as [Capture] does with all.
+// CapturePrefix is like [Capture] but redirects only outbound connections to
+// addresses in block.
 func CapturePrefix(block netip.Prefix) error {
 	return restoreIptables(fmt.Sprintf(capturePrefixRules, BypassMark, OutboundPort, block))
 }
 
-// restore puts rules in force in the place of those that are there.
+// restoreIptables replaces the current iptables rules with rules.
 func restoreIptables(rules string) error {
-	cmd := exec.Command("iptables-restore") //nolint:noctx // it takes milliseconds
+	cmd := exec.Command("iptables-restore") // finishes within milliseconds
 	cmd.Stdin = strings.NewReader(rules)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("iptables-restore (Debian: package iptables): %w: %s", err, bytes.TrimSpace(out))
@@ -60,7 +68,8 @@ func restoreIptables(rules string) error {
 	return nil
 }
 
-// Marked makes a dialer whose connections are not redirected.
+// BypassDialer returns a dialer whose connections carry [BypassMark] and are
+// therefore not redirected.
 func BypassDialer() *net.Dialer {
 	return &net.Dialer{Control: func(_, _ string, raw syscall.RawConn) error {
 		var sockErr error
@@ -71,21 +80,24 @@ func BypassDialer() *net.Dialer {
 	}}
 }
 
-// Outbound is a source's side for programs that know nothing of the mesh: it takes the connections that a pod opens, and sends each where a
-// [Directory] says, with the pod's identity.
+// Outbound is the source side for programs that are unaware of the mesh. It
+// accepts the redirected connections of a pod and forwards each, with the pod's
+// identity, to the next hop that the [Directory] chooses.
 type Outbound struct {
 	Identity  *Identity
 	Directory *Directory
-	// Dial connects from the pod's network, past the redirection; see [Marked].
+	// Dial connects from the pod's network namespace and must bypass the
+	// redirection; see [BypassDialer].
 	Dial func(ctx context.Context, address string) (net.Conn, error)
-	// Logf is told of connections that fail.
+	// Logf logs failed connections.
 	Logf func(format string, args ...any)
 
 	mu    sync.Mutex
-	pools map[Hop]*Pool // by next hop, without an authority
+	pools map[Hop]*Pool // keyed by next hop, with Authority empty
 }
 
-// Serve accepts redirected connections until the listener is closed, then cuts them.
+// Serve accepts redirected connections until listener is closed, and then
+// closes them.
 func (o *Outbound) Serve(listener net.Listener) error {
 	defer o.close()
 	return acceptLoop(listener, func(ctx context.Context, conn net.Conn) {
@@ -108,7 +120,8 @@ func (o *Outbound) serve(ctx context.Context, conn net.Conn) error {
 	return nil
 }
 
-// Connect opens a connection to an address as a program in the pod would: it goes where the directory says at this moment.
+// Connect opens a connection to the address to, as a program in the pod would.
+// The route follows the current state of the directory.
 func (o *Outbound) Connect(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
 	hop, err := o.Directory.Route(to)
 	if err != nil {
@@ -121,7 +134,7 @@ func (o *Outbound) Connect(ctx context.Context, to netip.AddrPort) (net.Conn, er
 	return next, nil
 }
 
-// Close cuts all connections.
+// Close closes all pooled HBONE connections.
 func (o *Outbound) Close() { o.close() }
 
 func (o *Outbound) connect(ctx context.Context, hop Hop) (net.Conn, error) {
@@ -153,7 +166,8 @@ func (o *Outbound) close() {
 	}
 }
 
-// original is where a connection was to go before it was redirected.
+// originalDestination returns the address that conn was sent to before it was
+// redirected.
 func originalDestination(conn net.Conn) (to netip.AddrPort, err error) {
 	tcp, ok := conn.(*net.TCPConn)
 	if !ok {
@@ -163,7 +177,7 @@ func originalDestination(conn net.Conn) (to netip.AddrPort, err error) {
 	if err != nil {
 		return to, err
 	}
-	var address *unix.IPv6Mreq // as large as the address that comes
+	var address *unix.IPv6Mreq // large enough to hold a sockaddr_in
 	var sockErr error
 	err = raw.Control(func(fd uintptr) {
 		address, sockErr = unix.GetsockoptIPv6Mreq(int(fd), unix.SOL_IP, unix.SO_ORIGINAL_DST)

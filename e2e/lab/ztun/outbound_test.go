@@ -17,10 +17,12 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/lab/netns"
 )
 
-// podIP has all that the directory below knows. Node is the machine that it is on.
+// podIP is the address of the pod that backs the services of newTestDirectory,
+// including the waypoint. nodeIP is the address of its node.
 var podIP, nodeIP = netip.MustParseAddr("10.0.0.5"), netip.MustParseAddr("10.0.0.1")
 
-// directory has a service with a waypoint, one without, and a pod with one.
+// newTestDirectory returns a directory with services and workloads of each
+// kind, with and without a waypoint.
 func newTestDirectory() *Directory {
 	ip := func(text string) []*workloadapi.NetworkAddress {
 		return []*workloadapi.NetworkAddress{{Address: netip.MustParseAddr(text).AsSlice()}}
@@ -79,7 +81,7 @@ func TestRoute(t *testing.T) {
 		"10.0.0.8:9000": {"10.0.0.5:15008", "10.0.0.8:9000", serverID},
 		"192.0.2.1:443": {Address: "192.0.2.1:443"},
 		"10.97.0.1:443": {"192.0.2.7:8443", "", "spiffe://cluster.local/ns/default/sa/default"},
-		"10.97.0.2:443": {Address: "10.97.0.2:443"}, // in the block of a service that leaves connections as they are
+		"10.97.0.2:443": {Address: "10.97.0.2:443"}, // in the block of a passthrough service
 	} {
 		got, err := newTestDirectory().Route(netip.MustParseAddrPort(to))
 		if got != want || (err == nil) != (want != Hop{}) {
@@ -99,7 +101,8 @@ func TestLookup(t *testing.T) {
 	}
 }
 
-// A program that knows nothing of the mesh opens a connection to a service, and it comes to the waypoint with the program's identity.
+// TestOutboundRedirectsToWaypoint verifies that a plain connection from a pod
+// to a service reaches the service's waypoint with the pod's identity.
 func TestOutboundRedirectsToWaypoint(t *testing.T) {
 	if os.Geteuid() != 0 {
 		if os.Getenv("CI") == "true" {
@@ -133,7 +136,7 @@ func TestOutboundRedirectsToWaypoint(t *testing.T) {
 	go func() {
 		_ = http.Serve(application, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			w.WriteHeader(http.StatusTeapot)
-		})) // until it is closed
+		})) // returns when the listener is closed
 	}()
 	waypoint := &Server{IP: podIP.String(), Identity: m.issue(serverID), Dial: pod.Dial,
 		ResolveService: func(_ context.Context, authority string) (string, bool) {
@@ -152,7 +155,7 @@ func TestOutboundRedirectsToWaypoint(t *testing.T) {
 		l, done := listen(address), make(chan error)
 		go func() { done <- serve(l) }()
 		defer func() {
-			_ = l.Close() // ends it
+			_ = l.Close() // makes serve return
 			if err := <-done; err != nil {
 				t.Error(err)
 			}
@@ -165,7 +168,7 @@ func TestOutboundRedirectsToWaypoint(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = c.Close() }()
-	_ = c.SetDeadline(time.Now().Add(10 * time.Second)) // it is open
+	_ = c.SetDeadline(time.Now().Add(10 * time.Second)) // cannot fail on an open connection
 	if _, err := c.Write([]byte("GET / HTTP/1.1\r\nHost: with\r\nConnection: close\r\n\r\n")); err != nil {
 		t.Fatal(err)
 	}
@@ -173,7 +176,7 @@ func TestOutboundRedirectsToWaypoint(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_ = resp.Body.Close() // it has none
+	_ = resp.Body.Close() // the body is empty
 	if resp.StatusCode != http.StatusTeapot {
 		t.Errorf("status %s", resp.Status)
 	}

@@ -10,23 +10,30 @@ import (
 	"istio.io/istio/pkg/workloadapi/security"
 )
 
-// PolicyType is the type of the resources that say who may connect to whom: AuthorizationPolicy and PeerAuthentication, as istiod writes them for ztunnels.
+// PolicyType is the xDS type URL of the L4 policies that istiod derives from
+// AuthorizationPolicy and PeerAuthentication resources for ztunnel.
 const PolicyType = "type.googleapis.com/istio.security.Authorization"
 
-// Connection is what a ztunnel knows of one when it decides.
+// A Connection holds the attributes of a connection that L4 policies are
+// evaluated against.
 type Connection struct {
-	Principal string     // the identity, trust domain/ns/…/sa/…; empty without mTLS
-	From      netip.Addr // where it comes from
+	// Principal is the client's identity in the form
+	// TRUSTDOMAIN/ns/NAMESPACE/sa/ACCOUNT. It is empty without mTLS.
+	Principal string
+	From      netip.Addr // the source address
 	To        netip.AddrPort
 }
 
-// admission is a connection that was allowed, and is watched as long as it is open.
+// An admittedConn is an open connection that the policies allowed. It is
+// rechecked after every configuration change.
 type admittedConn struct {
 	Connection
 	terminate func()
 }
 
-// Admit decides about a connection as a ztunnel does. One that is allowed is cut as soon as the policies say otherwise, until it is released.
+// Admit evaluates the policies for c, as ztunnel does, and returns an error if
+// they deny it. If c is allowed and a later change denies it, terminate is
+// called, unless release has been called first.
 func (d *Directory) Admit(c Connection, terminate func()) (release func(), err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -45,18 +52,21 @@ func (d *Directory) Admit(c Connection, terminate func()) (release func(), err e
 	}, nil
 }
 
-// review cuts what is no longer allowed.
+// recheckAdmitted terminates the admitted connections that the policies no
+// longer allow. The caller must hold d.mu.
 func (d *Directory) recheckAdmitted() {
 	for a := range d.admitted {
 		if d.authorize(a.Connection) != nil {
 			delete(d.admitted, a)
-			go a.terminate() // which may take a lock
+			go a.terminate() // terminate may acquire a lock
 		}
 	}
 }
 
-// permit returns why a connection is refused: a DENY policy of the workload matches, or it has ALLOW policies, and none does. Its policies are those of the
-// whole mesh, of its namespace, and those that select it.
+// authorize returns an error if c is denied, which is when a DENY policy
+// matches, or when there are ALLOW policies and none matches. The applicable
+// policies are the mesh-wide ones, those of the destination workload's
+// namespace, and those that select the workload.
 func (d *Directory) authorize(c Connection) error {
 	to := d.workloadByIP(c.To.Addr())
 	if to == nil {
@@ -83,7 +93,8 @@ func (d *Directory) authorize(c Connection) error {
 	return nil
 }
 
-// Matches tells whether some rule of a policy fits: one of which each clause has an alternative that does.
+// Matches reports whether any rule of p matches c. A rule matches if each of
+// its clauses has a matching alternative.
 func (c Connection) Matches(p *security.Authorization) bool {
 	return slices.ContainsFunc(p.Groups, func(rule *security.Group) bool {
 		return !slices.ContainsFunc(rule.Rules, func(clause *security.Rules) bool {
@@ -92,7 +103,8 @@ func (c Connection) Matches(p *security.Authorization) bool {
 	})
 }
 
-// fits compares with one alternative: each of its lists has to. One in which nothing is left that a ztunnel knows fits nobody.
+// satisfies reports whether c matches every condition that is set in m. A match
+// without any condition that ztunnel supports matches no connection.
 func (c Connection) satisfies(m *security.Match) bool {
 	var namespace, account string
 	if parts := strings.Split(c.Principal, "/"); len(parts) == 5 {
@@ -116,11 +128,12 @@ func (c Connection) satisfies(m *security.Match) bool {
 	return !slices.Contains(lists, matchFailure) && slices.Contains(lists, matchSuccess)
 }
 
-// comparison is what comes of a pair of lists: what is wanted, and what is not.
+// A matchResult is the result of checking one attribute against a pair of
+// positive and negative lists.
 type matchResult int
 
 const (
-	matchUnset matchResult = iota // both are empty
+	matchUnset matchResult = iota // both lists are empty
 	matchSuccess
 	matchFailure
 )
@@ -135,7 +148,8 @@ func matchLists[T any](wanted, unwanted []T, matches func(T) bool) matchResult {
 	return matchSuccess
 }
 
-// in returns whether an address lies in a block.
+// cidrMatcher returns a function that reports whether an address block contains
+// ip.
 func cidrMatcher(ip netip.Addr) func(*security.Address) bool {
 	return func(block *security.Address) bool {
 		base, ok := netip.AddrFromSlice(block.Address)
@@ -152,5 +166,5 @@ func matchesString(m *security.StringMatch, s string) bool {
 	case *security.StringMatch_Suffix:
 		return strings.HasSuffix(s, m.Suffix)
 	}
-	return s != "" // presence
+	return s != "" // presence match
 }

@@ -13,7 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
 )
 
-// policy has one rule with one clause.
+// newPolicy returns a policy that has one rule with one clause, which holds
+// alternatives.
 func newPolicy(action security.Action, scope security.Scope, alternatives ...*security.Match) *security.Authorization {
 	return &security.Authorization{
 		Namespace: "default", Scope: scope, Action: action,
@@ -29,8 +30,10 @@ func TestAuthorize(t *testing.T) {
 	anyPrincipal := []*security.StringMatch{{MatchType: &security.StringMatch_Presence{Presence: &emptypb.Empty{}}}}
 	front, other := "cluster.local/ns/web/sa/front", "cluster.local/ns/web/sa/other"
 	for name, c := range map[string]struct {
-		policies            map[string]*security.Authorization
-		front, other, plain bool // who may connect; plain is a client without an identity
+		policies map[string]*security.Authorization
+		// Each field is true if that client may connect. The plain client has
+		// no identity.
+		front, other, plain bool
 	}{
 		"none": {nil, true, true, true},
 		"allow": {
@@ -104,7 +107,8 @@ func TestAuthorize(t *testing.T) {
 	}
 }
 
-// A tunnel that is open when a policy forbids it is cut, and no other one opens.
+// TestPolicyChangeClosesDeniedTunnel verifies that an open tunnel is closed
+// when a new policy denies it, and that new tunnels are denied too.
 func TestPolicyChangeClosesDeniedTunnel(t *testing.T) {
 	m := newTestCA(t)
 	s, app, hbone := startServer(t, m, func(http.ResponseWriter, *http.Request) {})
@@ -134,7 +138,7 @@ func TestPolicyChangeClosesDeniedTunnel(t *testing.T) {
 		t.Error("the tunnel stays open")
 	}
 	if _, err := p.Connect(t.Context(),
-		app); err != hbonepeer.StatusError(http.StatusUnauthorized) { //nolint:errorlint // it is not wrapped
+		app); err != hbonepeer.StatusError(http.StatusUnauthorized) { //nolint:errorlint // the error is not wrapped
 		t.Errorf("another tunnel: %v, want 401", err)
 	}
 }

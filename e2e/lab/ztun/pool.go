@@ -14,30 +14,36 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
 )
 
-// Pool opens tunnels with one identity through one next hop, as ztunnel's pool does for a workload: on the connection that it has, as long as that
-// takes new streams, else on a new one, which all wait for who want a tunnel meanwhile. Nothing is tried twice: a CONNECT that a GOAWAY or the end
-// of the connection turns away has failed. Safe for concurrent use.
+// A Pool opens tunnels with one identity through one next hop, like ztunnel's
+// pool for a workload. It uses its current connection as long as that accepts
+// new streams. Otherwise it dials a new connection, and concurrent callers wait
+// for that dial. It never retries: a CONNECT that is interrupted by a GOAWAY or
+// a closed connection fails. A Pool is safe for concurrent use.
 //
-// In one thing it is kinder. Between the look at a connection and its use ztunnel leaves a few microseconds, in which a GOAWAY fails the tunnel and
-// against which a waypoint can do nothing.
+// A Pool is more lenient than ztunnel in one respect. ztunnel has a gap of a
+// few microseconds between checking a connection and using it. A GOAWAY in that
+// gap fails the tunnel, which a waypoint cannot prevent. A Pool has no such
+// gap.
 type Pool struct {
 	Identity *Identity
-	// Peer is the only identity that the next hop may have; empty for any of
-	// the mesh.
+	// Peer is the identity that the next hop must have. If it is empty, any
+	// identity in the mesh is accepted.
 	Peer string
-	// Address returns IP:15008 of the next hop. It is asked for every tunnel, since ztunnel knows at once when an endpoint has gone;
-	// connections are kept by address.
+	// Address returns the IP:15008 address of the next hop. It is called for
+	// every tunnel, because ztunnel learns immediately when an endpoint is
+	// removed. Connections are pooled by address.
 	Address func(context.Context) (string, error)
-	// Dial connects, from the pod's network.
+	// Dial opens a TCP connection from the pod's network namespace.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
-	// Busy is how long new tunnels wait until they are sent, as on a node that has more to do. A peer that takes the answer to a PING for a
-	// sign that nothing is on its way is found out by it.
+	// OpenDelay is how long a new tunnel waits before its CONNECT is sent, as
+	// on a busy node. The delay exposes a peer that treats a PING
+	// acknowledgment as proof that no request is in transit.
 	OpenDelay time.Duration
 
-	dialMu sync.Mutex // held while a connection is made
+	dialMu sync.Mutex // held while dialing
 
 	mu     sync.Mutex
-	active map[string]*pooledConn // for new tunnels, by address
+	active map[string]*pooledConn // connections for new tunnels, by address
 	conns  []*pooledConn
 }
 
@@ -46,8 +52,9 @@ type pooledConn struct {
 	leaf *x509.Certificate
 }
 
-// Connect opens a tunnel to authority, an IP:port. When the context ends first, the tunnel is left open: nobody tells the next hop. A next hop that
-// refuses is a [peer.StatusError].
+// Connect opens a tunnel to authority, an IP:port. If ctx is done before the
+// response arrives, the tunnel stays open and the next hop is not notified. If
+// the next hop rejects the CONNECT, the error is a [hbonepeer.StatusError].
 func (p *Pool) Connect(ctx context.Context, authority string) (net.Conn, error) {
 	s, err := p.open(ctx, authority)
 	if err == nil {
@@ -69,7 +76,8 @@ func (p *Pool) open(ctx context.Context, authority string) (*hbonepeer.Stream, e
 	}
 	p.dialMu.Lock()
 	defer p.dialMu.Unlock()
-	if s := p.openOnExisting(address, authority); s != nil { // made by another one
+	// Another caller dialed in the meantime.
+	if s := p.openOnExisting(address, authority); s != nil {
 		return s, nil
 	}
 	c, err := p.connect(ctx, address)
@@ -86,7 +94,9 @@ func (p *Pool) open(ctx context.Context, authority string) (*hbonepeer.Stream, e
 	return c.Open(authority)
 }
 
-// onExisting opens a stream on the connection that there is, if that can take one.
+// openOnExisting opens a stream on the current connection to address. It
+// returns nil if there is no such connection or the connection accepts no more
+// streams.
 func (p *Pool) openOnExisting(address, authority string) *hbonepeer.Stream {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -95,7 +105,7 @@ func (p *Pool) openOnExisting(address, authority string) *hbonepeer.Stream {
 		return nil
 	}
 	s, err := c.Open(authority)
-	if err != nil { // once it is full, ztunnel opens another for good
+	if err != nil { // like ztunnel, never reuse a full connection
 		delete(p.active, address)
 		return nil
 	}
@@ -120,7 +130,8 @@ func (p *Pool) connect(ctx context.Context, address string) (*pooledConn, error)
 	return &pooledConn{c, leaf}, nil
 }
 
-// Certificate is what the next hop showed on the last connection, nil without one.
+// Certificate returns the certificate that the next hop presented on the most
+// recent connection, or nil if there is no connection.
 func (p *Pool) Certificate() *x509.Certificate {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -130,7 +141,8 @@ func (p *Pool) Certificate() *x509.Certificate {
 	return p.conns[len(p.conns)-1].leaf
 }
 
-// Draining tells how many connections have been sent a GOAWAY, and how many there have been in all.
+// ConnCounts returns the number of connections that have received a GOAWAY and
+// the total number of connections opened.
 func (p *Pool) ConnCounts() (goneAway, all int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -142,15 +154,15 @@ func (p *Pool) ConnCounts() (goneAway, all int) {
 	return goneAway, len(p.conns)
 }
 
-// Reset drops the connections in use for new tunnels, so that the next one
-// makes a handshake.
+// Reset stops using the current connections for new tunnels, so that the next
+// tunnel performs a new handshake.
 func (p *Pool) Reset() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.active = nil
 }
 
-// Close cuts everything.
+// Close closes all connections and their tunnels.
 func (p *Pool) Close() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -160,14 +172,14 @@ func (p *Pool) Close() {
 	p.active, p.conns = nil, nil
 }
 
-// HTTP returns a client whose every request goes through tunnels to authority,
-// whatever host its URL names. With keep, a tunnel carries many requests;
-// without, each has its own.
+// HTTP returns a client that sends every request through a tunnel to authority,
+// regardless of the host in its URL. If keep is true, tunnels are reused;
+// otherwise each request opens a new tunnel.
 func (p *Pool) HTTP(authority string, keep bool) *http.Client {
 	return NewHTTPClient(p.Connect, authority, keep)
 }
 
-// Client is [Pool.HTTP] for connections that are made in another way.
+// NewHTTPClient is like [Pool.HTTP] but opens connections with connect.
 func NewHTTPClient(
 	connect func(ctx context.Context, authority string) (net.Conn, error), authority string, keep bool,
 ) *http.Client {

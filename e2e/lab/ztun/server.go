@@ -15,33 +15,39 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
 )
 
-// HBONEPort is where tunnels are accepted.
+// HBONEPort is the port on which HBONE connections are accepted.
 const HBONEPort = 15008
 
-// Server terminates HBONE for one workload. Its answers are ztunnel's: 200
-// once the application has taken the connection, 400 for anything that is not
-// a CONNECT to an address of this workload, 401 when the policies refuse the
-// client, 503 when the application is not there.
+// A Server terminates HBONE for one workload. It responds to a CONNECT as
+// ztunnel does:
+//
+//   - 200 once the application has accepted the connection
+//   - 400 if the request is not a CONNECT to an address of this workload
+//   - 401 if the policies deny the client
+//   - 503 if the application is unreachable
 type Server struct {
-	// IP is the workload's only address, as text.
+	// IP is the workload's only IP address.
 	IP       string
 	Identity *Identity
-	// Service returns where a CONNECT leads that names a service, as HOST:PORT: who comes from another network knows no addresses here. Nil knows
-	// no service.
+	// ResolveService returns the HOST:PORT to connect to for a CONNECT whose
+	// authority is a service name. Clients in another network use service names
+	// because they do not know the local addresses. If it is nil, such requests
+	// are rejected.
 	ResolveService func(ctx context.Context, authority string) (address string, ok bool)
-	// Directory has the policies. Nil: everybody may connect.
+	// Directory holds the policies. If it is nil, all clients are allowed.
 	Directory *Directory
-	// Dial reaches the application; it is given IP:port.
+	// Dial connects to the application at address, an IP:port.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 
 	mu    sync.Mutex
 	peers []string
 }
 
-// Serve accepts connections until the listener is closed, then ends them.
+// Serve accepts connections until listener is closed, and then closes them.
 func (s *Server) Serve(listener net.Listener) error { return acceptLoop(listener, s.serveConn) }
 
-// Peers returns the identities that have opened tunnels, one entry for each.
+// Peers returns the client identity of each tunnel that has been opened,
+// including duplicates.
 func (s *Server) Peers() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -49,22 +55,23 @@ func (s *Server) Peers() []string {
 }
 
 func (s *Server) serveConn(ctx context.Context, raw net.Conn) {
-	defer func() { _ = raw.Close() }() // nothing to save
+	defer func() { _ = raw.Close() }() // best-effort cleanup
 	conn := tls.Server(raw, s.Identity.tlsConfig(""))
 	if err := conn.HandshakeContext(ctx); err != nil {
-		return // the client has the alert
+		return // the client receives the TLS alert
 	}
 	client, _ := peerOf(conn)
 	c, err := hbonepeer.NewServerConn(conn, func(st *hbonepeer.Stream, authority string) {
 		s.serveTunnel(ctx, tunnelConn{st, authority}, client, remoteIP(raw))
 	})
 	if err != nil {
-		return // the client has gone
+		return // the client disconnected
 	}
 	<-c.Done()
 }
 
-// address returns where the application listens that a CONNECT asks for.
+// resolveAuthority returns the application address for the authority of a
+// CONNECT. It returns false if the authority does not refer to this workload.
 func (s *Server) resolveAuthority(ctx context.Context, authority string) (string, bool) {
 	host, _, err := net.SplitHostPort(authority)
 	if err != nil || host == s.IP || s.ResolveService == nil {
@@ -76,7 +83,7 @@ func (s *Server) resolveAuthority(ctx context.Context, authority string) (string
 func (s *Server) serveTunnel(ctx context.Context, st tunnelConn, client string, from netip.Addr) {
 	address, ok := s.resolveAuthority(ctx, st.authority)
 	if !ok {
-		_ = st.Respond(http.StatusBadRequest) // the client may have gone; so below
+		_ = st.Respond(http.StatusBadRequest) // the client may have disconnected
 		return
 	}
 	release, err := s.admit(st, client, from, address)
@@ -97,7 +104,8 @@ func (s *Server) serveTunnel(ctx context.Context, st tunnelConn, client string, 
 	relay(application, st)
 }
 
-// admit asks the policies. A tunnel that they allow is reset when they no longer do.
+// admit evaluates the policies for a tunnel. An allowed tunnel is reset if a
+// later policy change denies it.
 func (s *Server) admit(st tunnelConn, client string, from netip.Addr, address string) (release func(), err error) {
 	if s.Directory == nil {
 		return func() {}, nil
@@ -111,7 +119,8 @@ func (s *Server) admit(st tunnelConn, client string, from netip.Addr, address st
 	})
 }
 
-// join hands on what comes from either side until both have ended, and closes them.
+// relay copies data between application and st until both directions have
+// ended, and then closes both.
 func relay(application, st net.Conn) {
 	done := make(chan struct{})
 	go func() {
@@ -120,13 +129,14 @@ func relay(application, st net.Conn) {
 	}()
 	copyAndCloseWrite(st, application)
 	<-done
-	_, _ = application.Close(), st.Close() // both directions are over
+	_, _ = application.Close(), st.Close() // both directions have ended
 }
 
-// hand copies one direction to its end.
+// copyAndCloseWrite copies data in one direction until EOF or an error, and
+// then half-closes the destination connection.
 func copyAndCloseWrite(to, from net.Conn) {
-	_, _ = io.Copy(to, from) // the other direction learns of a failure
+	_, _ = io.Copy(to, from) // the other direction sees any failure
 	if half, ok := to.(interface{ CloseWrite() error }); ok {
-		_ = half.CloseWrite() // as above
+		_ = half.CloseWrite() // the other direction sees any failure
 	}
 }

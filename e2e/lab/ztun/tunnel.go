@@ -11,13 +11,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
 )
 
-// tunnel is a stream as the connection that an application has of it.
+// A tunnelConn adapts an HBONE stream to [net.Conn].
 type tunnelConn struct {
 	*hbonepeer.Stream
 	authority string
 }
 
-// Read takes a reset with NO_ERROR or CANCEL for an end, as ztunnel does.
+// Read treats a reset with NO_ERROR or CANCEL as EOF, as ztunnel does.
 func (t tunnelConn) Read(p []byte) (int, error) {
 	n, err := t.Stream.Read(p)
 	var reset *hbonepeer.ResetError
@@ -27,8 +27,8 @@ func (t tunnelConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Close is what ztunnel makes of an application that has gone: the end of our
-// direction, and CANCEL if more comes for it.
+// Close behaves like ztunnel when the application closes its connection. It
+// half-closes the stream, and resets it with CANCEL if more data arrives.
 func (t tunnelConn) Close() error {
 	err := t.CloseWrite()
 	go func() {
@@ -42,7 +42,8 @@ func (t tunnelConn) Close() error {
 func (t tunnelConn) LocalAddr() net.Addr  { return tunnelAddr("tunnel") }
 func (t tunnelConn) RemoteAddr() net.Addr { return tunnelAddr(t.authority) }
 
-// Deadlines are not kept: net/http's client has timers of its own.
+// SetDeadline does nothing, and neither do the other deadline methods. The
+// net/http client has separate timers.
 func (t tunnelConn) SetDeadline(time.Time) error      { return nil }
 func (t tunnelConn) SetReadDeadline(time.Time) error  { return nil }
 func (t tunnelConn) SetWriteDeadline(time.Time) error { return nil }

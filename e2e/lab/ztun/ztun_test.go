@@ -19,7 +19,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil/testpki"
 )
 
-// mesh is a root that signs workloads, in the place of istiod.
+// A testCA is a root CA that issues workload certificates in place of istiod.
 type testCA struct {
 	t    *testing.T
 	root *testpki.Certificate
@@ -38,8 +38,8 @@ const (
 	serverID = "spiffe://cluster.local/ns/default/sa/server"
 )
 
-// serve runs an application and a Server in front of it, and returns the
-// application's address and the HBONE one.
+// startServer starts an application with a [Server] in front of it. It returns
+// the server, the application's address and the HBONE address.
 func startServer(t *testing.T, m *testCA, handler http.HandlerFunc) (s *Server, application, hbone string) {
 	app := httptest.NewServer(handler)
 	t.Cleanup(app.Close)
@@ -53,7 +53,7 @@ func startServer(t *testing.T, m *testCA, handler http.HandlerFunc) (s *Server, 
 	done := make(chan error)
 	go func() { done <- s.Serve(listener) }()
 	t.Cleanup(func() {
-		_ = listener.Close() // ends Serve
+		_ = listener.Close() // makes Serve return
 		if err := <-done; err != nil {
 			t.Error(err)
 		}
@@ -75,7 +75,7 @@ func newTestPool(t *testing.T, id *Identity, peer, hbone string) *Pool {
 func TestTunnelCarriesHTTP(t *testing.T) {
 	m := newTestCA(t)
 	s, app, hbone := startServer(t, m, func(w http.ResponseWriter, r *http.Request) {
-		body, _ := io.ReadAll(r.Body) // shown in the answer
+		body, _ := io.ReadAll(r.Body) // the response echoes the bytes read
 		_, _ = w.Write([]byte(r.Method + " " + string(body)))
 	})
 	p := newTestPool(t, m.issue(clientID), serverID, hbone)
@@ -90,10 +90,11 @@ func TestTunnelCarriesHTTP(t *testing.T) {
 			if err != nil || string(body) != "POST hello" {
 				t.Fatalf("answer %q, %v", body, err)
 			}
-			_ = resp.Body.Close() // read to its end
+			_ = resp.Body.Close() // the body has been read
 		}
 	}
-	if peers := s.Peers(); len(peers) != 4 || peers[0] != clientID { // one kept tunnel, three short ones
+	// One reused tunnel and three short ones.
+	if peers := s.Peers(); len(peers) != 4 || peers[0] != clientID {
 		t.Errorf("the server saw %q", peers)
 	}
 	if _, all := p.ConnCounts(); all != 1 {
@@ -107,7 +108,7 @@ func TestConnectErrorStatuses(t *testing.T) {
 	p := newTestPool(t, m.issue(clientID), "", hbone)
 	for authority, want := range map[string]hbonepeer.StatusError{
 		"127.0.0.2:80": 400, // not this workload
-		"127.0.0.1:1":  503, // nobody there
+		"127.0.0.1:1":  503, // no listener on this port
 	} {
 		_, err := p.Connect(context.Background(), authority)
 		var got hbonepeer.StatusError
@@ -117,7 +118,8 @@ func TestConnectErrorStatuses(t *testing.T) {
 	}
 }
 
-// Neither side talks to a stranger.
+// TestIdentityIsChecked verifies that the client rejects a server with the
+// wrong identity, and that both sides reject a peer from another mesh.
 func TestIdentityIsChecked(t *testing.T) {
 	m := newTestCA(t)
 	_, app, hbone := startServer(t, m, func(http.ResponseWriter, *http.Request) {})
@@ -131,13 +133,14 @@ func TestIdentityIsChecked(t *testing.T) {
 	if _, err := newTestPool(t, stranger, "", hbone).Connect(ctx, app); err == nil {
 		t.Error("a client and a server of different meshes have talked")
 	}
-	stranger.Roots = m.issue(clientID).Roots // now only the server can object
+	stranger.Roots = m.issue(clientID).Roots // now only the server can reject its peer
 	if _, err := newTestPool(t, stranger, "", hbone).Connect(ctx, app); err == nil {
 		t.Error("the server accepted a client of another mesh")
 	}
 }
 
-// flushing sends every piece at once: a tunnel must not hold bytes back.
+// A flushWriter flushes after every write, because a tunnel must not buffer
+// data.
 type flushWriter struct {
 	io.Writer
 	flush func() error
@@ -148,7 +151,8 @@ func (f flushWriter) Write(p []byte) (int, error) {
 	return n, errors.Join(err, f.flush())
 }
 
-// Ztunnel has a hundred tunnels on a connection, and then another connection.
+// TestPoolDialsWhenConnectionIsFull verifies that the pool, like ztunnel, opens
+// another connection after every 100 tunnels.
 func TestPoolDialsWhenConnectionIsFull(t *testing.T) {
 	m := newTestCA(t)
 	_, app, hbone := startServer(t, m, func(http.ResponseWriter, *http.Request) {})
@@ -165,7 +169,8 @@ func TestPoolDialsWhenConnectionIsFull(t *testing.T) {
 	}
 }
 
-// After GOAWAY new tunnels take a new connection, and open ones go on.
+// TestPoolSwitchesConnectionOnGoAway verifies that new tunnels use a new
+// connection after a GOAWAY, and that open tunnels keep working.
 func TestPoolSwitchesConnectionOnGoAway(t *testing.T) {
 	m := newTestCA(t)
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -174,12 +179,13 @@ func TestPoolSwitchesConnectionOnGoAway(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = listener.Close() })
 	id := m.issue(serverID)
-	// An echo through the tunnel, on a server that says GOAWAY after its first answer.
+	// The server echoes the tunnel's data and sends GOAWAY after its first
+	// response.
 	echo := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Connection", "close")
 		w.WriteHeader(http.StatusOK)
 		flush := http.NewResponseController(w).Flush
-		_ = flush() // the copy below finds out
+		_ = flush() // a failure also stops the copy below
 		_, _ = io.Copy(flushWriter{w, flush}, r.Body)
 	})
 	go func() {

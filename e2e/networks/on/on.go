@@ -1,8 +1,10 @@
-// Package on switches on what istiod knows of several networks in ambient mode, for the process that imports it. Why this works, and has to be
-// a package, is said in package ambient.
+// Package on enables istiod's multi-network support for ambient mode in the
+// process that imports it. Package ambient explains why this works and why it
+// must be a separate package.
 package on
 
 import "os"
 
-// Set is the error of setting the environment, nil for success.
+// SetenvErr is the error from setting the environment variable, or nil on
+// success.
 var SetenvErr = os.Setenv("AMBIENT_ENABLE_MULTI_NETWORK", "true")

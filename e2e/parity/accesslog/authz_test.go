@@ -14,7 +14,8 @@ import (
 	"google.golang.org/genproto/googleapis/rpc/status"
 	"google.golang.org/grpc"
 
-	// The types that the configuration names, for the control plane's reading of it.
+	// These imports register the protobuf types that the control plane needs to
+	// parse the configuration.
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_authz/v3"
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3"
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/ext_authz/v3"
@@ -22,8 +23,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
 )
 
-// authorize puts the two filters into a chain that istiod makes of a policy of action CUSTOM, for paths below /authz, and returns the route of
-// these. Requests there are GET, or POST with a body.
+// addExtAuthzFilters adds to hcm the RBAC and ext_authz filters that istiod
+// generates for a CUSTOM policy on paths below /authz. It returns the route for
+// those paths. Requests on that route are GET, or POST with a body.
 func addExtAuthzFilters(hcm object, pod any) object {
 	anyPrincipal := object{"any": true}
 	rules := object{"action": "DENY", "policies": object{"istio-ext-authz-opa-ns[shop]-policy[ask]-rule[0]": object{
@@ -45,13 +47,14 @@ func addExtAuthzFilters(hcm object, pod any) object {
 	return object{"name": "/authz", "match": object{"prefix": "/authz/"}, "route": object{"cluster": pod}}
 }
 
-// askAboutTCP is the filter for connections.
+// tcpExtAuthzFilter is the configuration of the network ext_authz filter.
 var tcpExtAuthzFilter = object{"name": "envoy.filters.network.ext_authz", "typed_config": object{
 	"@type": "type.googleapis.com/envoy.extensions.filters.network.ext_authz.v3.ExtAuthz", "stat_prefix": "tcp",
 	"transport_api_version": "V3",
 	"grpc_service":          object{"envoy_grpc": object{"cluster_name": "authz"}, "timeout": "10s"}}}
 
-// authorization says what the last part of a path names.
+// An authzServer is an ext_authz service whose response is selected by the
+// request's path.
 type authzServer struct {
 	servicev3.UnimplementedAuthorizationServer
 	side *sidebyside.Side
@@ -59,7 +62,7 @@ type authzServer struct {
 
 func (s *authzServer) Check(ctx context.Context, q *servicev3.CheckRequest) (*servicev3.CheckResponse, error) {
 	path, query, _ := strings.Cut(q.GetAttributes().GetRequest().GetHttp().GetPath(), "?")
-	if q.GetAttributes().GetRequest() == nil { // a connection: the service that it is for says what is wanted
+	if q.GetAttributes().GetRequest() == nil { // for TCP, the destination selects the response
 		to := q.GetAttributes().GetDestination().GetAddress().GetSocketAddress()
 		for i := range tcpServices {
 			if tcpAuthority(i) == fmt.Sprintf("%s:%d", to.GetAddress(), to.GetPortValue()) {
@@ -91,6 +94,6 @@ func startAuthzServer(s *sidebyside.Side) string {
 	l := s.Listen()
 	server := grpc.NewServer()
 	servicev3.RegisterAuthorizationServer(server, &authzServer{side: s})
-	go func() { _ = server.Serve(l) }() // ends with the listener
+	go func() { _ = server.Serve(l) }() // returns when the listener closes
 	return l.Addr().String()
 }

@@ -1,5 +1,15 @@
-// Package accesslog compares access logs: the same requests through our waypoint and through a real Envoy, on the configuration
-// of istiod's in package bench/mesh, with every operator that Envoy has. testdata/faults.txt lists the requests, each of which really goes
-// well or wrong; operators.txt what each operator prints of them; filters.txt filters, which have to pass the same ones; and
-// differences.txt explains where flags and details differ, services.txt where what log services are sent does.
+// Package accesslog compares the access logs of gowaypoint and a real Envoy. It
+// sends the same requests through both, using the istiod-generated
+// configuration from e2e/internal/testmesh and every format operator that Envoy
+// has.
+//
+// The testdata directory contains:
+//   - faults.txt, the requests, each of which causes a real success or failure
+//   - operators.txt, the value that each operator logs for those requests
+//   - filters.txt, access log filters that must select the same requests in
+//     both proxies
+//   - differences.txt, the known differences in response flags and details,
+//     with reasons
+//   - services.txt, the known differences in the entries sent to log services,
+//     with reasons
 package accesslog

@@ -20,7 +20,8 @@ import (
 	"testing"
 	"time"
 
-	// The types that the configuration names, for the control plane's reading of it.
+	// These imports register the protobuf types that the control plane needs to
+	// parse the configuration.
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/common/fault/v3"
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/header_mutation/v3"
 
@@ -34,7 +35,8 @@ func TestMain(m *testing.M) { sidebyside.Main(m) }
 var printDifferences = flag.Bool("differences", false,
 	"print every difference, in the form of testdata/differences.txt, rather than fail")
 
-// compared are the operators that tell of a fault. The port of the client tells the lines apart.
+// faultOperators lists the format operators that describe how a request failed.
+// Log lines are matched to requests by the client's port.
 var faultOperators = []string{
 	"RESPONSE_FLAGS", "RESPONSE_FLAGS_LONG", "RESPONSE_CODE", "RESPONSE_CODE_DETAILS",
 	"UPSTREAM_TRANSPORT_FAILURE_REASON",
@@ -47,7 +49,8 @@ var faultOperators = []string{
 
 type object = map[string]any
 
-// faultService is what the two proxies get: routes and clusters that go wrong in one way each.
+// configureFaults adds to a side's configuration the routes and clusters that
+// each cause one kind of failure.
 func configureFaults(s *sidebyside.Side, r *testmesh.Resources) {
 	for _, l := range r.Listeners {
 		switch l["name"] {
@@ -60,10 +63,11 @@ func configureFaults(s *sidebyside.Side, r *testmesh.Resources) {
 	}
 	addCluster := func(name, address string, extra object) {
 		endpoints := []any{}
-		if host, port, err := net.SplitHostPort(address); err == nil { // else there are none
+		// Otherwise the cluster has no endpoints.
+		if host, port, err := net.SplitHostPort(address); err == nil {
 			n, err := net.LookupPort("tcp", port)
 			if err != nil {
-				panic(err) // it is a number
+				panic(err) // the port is numeric
 			}
 			endpoints = []any{
 				object{
@@ -109,22 +113,25 @@ func configureFaults(s *sidebyside.Side, r *testmesh.Resources) {
 		"type": "STRICT_DNS", "dns_lookup_family": "V4_ONLY", "wait_for_warm_on_init": false,
 	})
 	addCluster("tls", startTLSServer(s), object{"transport_socket": upstreamTLSSocket(r)})
-	addCluster("collector", s.Network+".2:1", nil) // nobody reads the spans: what counts is that requests have them
+	addCluster("collector", s.Network+".2:1", nil) // requests need spans, but no collector
 }
 
-// dropping makes the cluster that was added last refuse so many of a million requests.
+// setDropOverload makes the most recently added cluster drop the given number
+// of requests per million.
 func setDropOverload(r *testmesh.Resources, millionths int) {
 	r.Clusters[len(r.Clusters)-1]["load_assignment"].(object)["policy"] = object{"drop_overloads": []any{
 		object{"category": "all", "drop_percentage": object{"numerator": millionths, "denominator": "MILLION"}}}}
 }
 
-// manager is the connection manager of a listener's first chain.
+// connectionManager returns the HTTP connection manager of the listener's first
+// filter chain.
 func connectionManager(listener object) object {
 	chain := listener["filter_chains"].([]any)[0].(object)
 	return chain["filters"].([]any)[0].(object)["typed_config"].(object)
 }
 
-// addRoutes puts routes before the one that there is, which leads to the pod.
+// addFaultRoutes inserts the test's routes before the listener's existing route
+// to the pod. It also adds the filters and loggers that the test needs.
 func addFaultRoutes(listener object, s *sidebyside.Side) {
 	hcm := connectionManager(listener)
 	hcm["access_log"], hcm["forward_client_cert_details"] = accessLoggers(s), "ALWAYS_FORWARD_ONLY"
@@ -205,7 +212,7 @@ func addFaultRoutes(listener object, s *sidebyside.Side) {
 	vhost["routes"] = append(added, routes...)
 }
 
-// The services of TCP, one for each fault.
+// tcpServices lists the additional services, one for each TCP scenario.
 var tcpServices = []struct {
 	name, cluster string
 	extra         object
@@ -219,15 +226,17 @@ var tcpServices = []struct {
 	{missingECDSService, "", nil},
 }
 
-// resetting is a service whose pod answers, and then resets the connection.
+// tcpResetService is the name of a TCP service whose pod responds and then
+// resets the connection.
 const tcpResetService = "tcp-reset"
 
-// unconfigured is a service of HTTP, one of whose filters has no configuration: that was to come by itself (ECDS), and does not.
+// missingECDSService is the name of an HTTP service with a filter whose
+// configuration should arrive through ECDS but never does.
 const missingECDSService = "unconfigured"
 
 func missingECDSManager(s *sidebyside.Side) object {
 	source := object{"ads": object{}, "initial_fetch_timeout": "0.1s", "resource_api_version": "V3"}
-	if s.Name == "Envoy" { // it has no control plane here
+	if s.Name == "Envoy" { // Envoy has no control plane here
 		file := filepath.Join(s.Dir, "extensions.yaml")
 		if err := os.WriteFile(file, []byte("resources: []\n"), 0o600); err != nil {
 			panic(err)
@@ -285,7 +294,7 @@ func addTCPServices(listener object, s *sidebyside.Side) {
 		chains = append(chains, object{"name": t.name, "filters": filters})
 		b, err := json.Marshal(match[0])
 		if err != nil {
-			panic(err) // it came from JSON
+			panic(err) // the value was decoded from JSON
 		}
 		host, _, _ := net.SplitHostPort(tcpAuthority(i))
 		text := strings.NewReplacer(fmt.Sprint(pod), t.name, "10.96.0.1", host).Replace(string(b))
@@ -315,17 +324,17 @@ func fileLogger(path string, format object) object {
 		"log_format": format}}
 }
 
-// fault is one of testdata/faults.txt.
+// A faultCase is an entry of testdata/faults.txt.
 type faultCase struct {
 	name, kind, request string
-	envoyFlags          string // that Envoy logs
+	envoyFlags          string // response flags that Envoy logs
 }
 
 func readFaults(t *testing.T) (all []faultCase) {
 	t.Helper()
 	f, err := os.Open("testdata/faults.txt")
 	testutil.NoError(t, err)
-	defer func() { _ = f.Close() }() // read only
+	defer func() { _ = f.Close() }() // read-only
 	for lines := bufio.NewScanner(f); lines.Scan(); {
 		if line := lines.Text(); line != "" && !strings.HasPrefix(line, "#") {
 			parts := strings.Split(line, " | ")
@@ -338,9 +347,12 @@ func readFaults(t *testing.T) (all []faultCase) {
 	return all
 }
 
-// produce makes a fault happen, on a connection of its own, and returns the client's port.
+// triggerFault sends the request of f on a new connection and returns the
+// client's port.
 func triggerFault(s *sidebyside.Side, f faultCase) (port int, err error) {
-	c := s.Client() // whose connection stays open until the test ends: its port is to be nobody else's
+	// The connection stays open until the test ends, so that no other client
+	// reuses its port.
+	c := s.Client()
 	method, path, _ := strings.Cut(f.request, " ")
 	switch f.kind {
 	case "http", "http2", "grpc", "leaves", "leaves2", missingECDSService:
@@ -376,10 +388,10 @@ func triggerFault(s *sidebyside.Side, f faultCase) (port int, err error) {
 			if _, err := io.ReadFull(resp.Body, make([]byte, len("half"))); err == nil {
 				signalResponseStarted(s, path)
 			}
-			_, _ = io.Copy(io.Discard, resp.Body) // it may be cut off
+			_, _ = io.Copy(io.Discard, resp.Body) // the body may be truncated
 			_ = resp.Body.Close()
 		}
-		if f.kind != "leaves2" { // the end of the tunnel could overtake its RST_STREAM
+		if f.kind != "leaves2" { // closing the tunnel could overtake RST_STREAM
 			client.CloseIdleConnections()
 		}
 	case "raw":
@@ -394,9 +406,9 @@ func triggerFault(s *sidebyside.Side, f faultCase) (port int, err error) {
 		}
 		closeTimer := time.AfterFunc(responseTimeout, func() { _ = conn.Close() })
 		defer closeTimer.Stop()
-		_, _ = conn.Read(make([]byte, 1)) // the connection may end without an answer
-		closeTimer.Reset(time.Second)     // of those whose connection is kept
-		_, _ = io.Copy(io.Discard, conn)  // the answer, and the end
+		_, _ = conn.Read(make([]byte, 1)) // the connection may close without a response
+		closeTimer.Reset(time.Second)     // in case the proxy keeps the connection open
+		_, _ = io.Copy(io.Discard, conn)  // read the response until the connection closes
 	case "tcp":
 		i := slices.IndexFunc(tcpServices, func(t struct {
 			name, cluster string
@@ -406,7 +418,7 @@ func triggerFault(s *sidebyside.Side, f faultCase) (port int, err error) {
 		})
 		conn, err := c.Tunnel(tcpAuthority(i))
 		if err != nil {
-			return c.Port(), nil //nolint:nilerr // a tunnel that ends at once is one way to say it
+			return c.Port(), nil //nolint:nilerr // an immediate close is a valid outcome
 		}
 		_ = conn.SetDeadline(time.Now().Add(responseTimeout))
 		text := "x"
@@ -416,9 +428,10 @@ func triggerFault(s *sidebyside.Side, f faultCase) (port int, err error) {
 		_, _ = io.WriteString(conn, text)
 		_, err = conn.Read(make([]byte, 10))
 		if f.request == tcpResetService {
-			_, _ = io.WriteString(conn, "x") // it may go
+			_, _ = io.WriteString(conn, "x") // the connection may have been reset
 		}
-		if err == nil && f.request != "tcp" && f.request != "tcp-authorized" { // until the proxy ends it
+		// Wait for the proxy to close it.
+		if err == nil && f.request != "tcp" && f.request != "tcp-authorized" {
 			_, _ = io.Copy(io.Discard, conn)
 		}
 		_ = conn.Close()
@@ -428,7 +441,8 @@ func triggerFault(s *sidebyside.Side, f faultCase) (port int, err error) {
 	return c.Port(), nil
 }
 
-// Each fault really happens, through Envoy and through us, and both log the same of it; and so does each operator.
+// TestAccessLogsMatchEnvoy triggers each fault through Envoy and gowaypoint,
+// and verifies that both log the same value for every operator.
 func TestAccessLogsMatchEnvoy(t *testing.T) {
 	all := readFaults(t)
 	syncPoints.Clear()
@@ -440,10 +454,12 @@ func TestAccessLogsMatchEnvoy(t *testing.T) {
 	lab.EachParallel(func(s *sidebyside.Side) {
 		var mu sync.Mutex
 		var wg sync.WaitGroup
-		slots := make(chan struct{}, 6) // so many at once: more would make the short timeouts too short on a busy machine
+		// Limit concurrency, because more requests would make the short
+		// timeouts expire on a busy machine.
+		slots := make(chan struct{}, 6)
 		for _, f := range all {
 			slots <- struct{}{}
-			wg.Go(func() { // they do not touch each other, and some take a while
+			wg.Go(func() { // the faults are independent, and some are slow
 				defer func() { <-slots }()
 				port, err := triggerFault(s, f)
 				if err != nil {
@@ -465,7 +481,8 @@ func TestAccessLogsMatchEnvoy(t *testing.T) {
 	t.Run("flags", func(t *testing.T) { compareFaults(t, all, lab, ports) })
 }
 
-// compareFaults holds the lines of the two sides against each other.
+// compareFaults compares the values of [faultOperators] in the two sides' log
+// lines for each fault.
 func compareFaults(t *testing.T, all []faultCase, lab *sidebyside.Lab, ports map[*sidebyside.Side]map[string]int) {
 	known := sidebyside.ReadDifferences(t, "testdata/differences.txt")
 	envoyEntries, waypointEntries := logEntriesByPort(t, lab.Envoy), logEntriesByPort(t, lab.Waypoint)
@@ -497,7 +514,7 @@ func compareFaults(t *testing.T, all []faultCase, lab *sidebyside.Lab, ports map
 
 func readLogLines(t *testing.T, file string) []string {
 	t.Helper()
-	content, err := os.ReadFile(file) //nolint:gosec // of this test
+	content, err := os.ReadFile(file) // the path is chosen by the test
 	testutil.NoError(t, err)
 	return strings.Split(strings.TrimSpace(string(content)), "\n")
 }
@@ -509,7 +526,8 @@ func formatValue(v any) string {
 	return fmt.Sprint(v)
 }
 
-// byPort reads the lines of a side; "lines" is how many a client has.
+// logEntriesByPort returns a side's last JSON log entry for each client port.
+// It adds the key "lines" with the number of entries for that port.
 func logEntriesByPort(t *testing.T, s *sidebyside.Side) map[int]object {
 	t.Helper()
 	out := map[int]object{}

@@ -12,20 +12,22 @@ import (
 	"strings"
 	"testing"
 
-	// The type of the filter by expression, for the control plane's reading of it.
+	// This import registers the CEL filter's protobuf type, which the control
+	// plane needs to parse the configuration.
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/filters/cel/v3"
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// logFilter is one of testdata/filters.txt.
+// A logFilter is an entry of testdata/filters.txt.
 type logFilter struct {
 	name   string
 	filter object
 }
 
-// logFilters are set by the test before the proxies start.
+// logFilters holds the access log filters under test. It is set before the
+// proxies start.
 var logFilters []logFilter
 
 func readFilters(t *testing.T) (all []logFilter) {
@@ -50,7 +52,8 @@ func filterLogPath(s *sidebyside.Side, i int) string {
 	return filepath.Join(s.Dir, "filter"+strconv.Itoa(i))
 }
 
-// filterLoggers log the clients' ports, one logger for each filter.
+// filterLoggers returns a logger for each of the [logFilters]. Each logs only
+// the client's port.
 func filterLoggers(s *sidebyside.Side) (all []any) {
 	for i, f := range logFilters {
 		l := fileLogger(filterLogPath(s, i), object{
@@ -62,10 +65,12 @@ func filterLoggers(s *sidebyside.Side) (all []any) {
 	return all
 }
 
-// malformed are the requests of which Envoy's codec takes back what it has read; see testdata/differences.txt.
+// malformedRequests matches the names of the requests for which Envoy's codec
+// discards the data that it has already parsed. See testdata/differences.txt.
 var malformedRequests = regexp.MustCompile("^(bad-(header|length|version)|nul|absolute-path|no-host-header)$")
 
-// compareFilters looks which requests passed each filter.
+// compareFilters verifies that each access log filter selects the same requests
+// in both proxies.
 func compareFilters(t *testing.T, lab *sidebyside.Lab, ports map[*sidebyside.Side]map[string]int) {
 	for i, f := range logFilters {
 		passed := map[*sidebyside.Side]map[string]bool{}

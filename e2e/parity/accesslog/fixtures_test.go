@@ -12,30 +12,42 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/format"
 )
 
-// operatorFile has a fixture for each operator; how to read it is said at its top.
+// operatorFile is the file with a fixture for each format operator. Its header
+// describes the format.
 const operatorFile = "testdata/operators.txt"
 
-// fixture is one operator with its parameters, and what it prints for the requests that are shown.
+// An operatorFixture is a format operator with its parameters, and the values
+// that it logs for selected requests.
 type operatorFixture struct {
-	format         string            // "%REQ(:METHOD)%"
-	class          string            // what is neutralised in its values: a key of classes, or ""
-	leadingLines   []string          // comments and blank lines above it
-	envoyValues    map[string]string // what Envoy logs in JSON, by request
-	waypointValues map[string]string // what we log, where that is something else
-	reason         []string          // the reason, a comment
+	format         string            // such as "%REQ(:METHOD)%"
+	class          string            // key of the normalizer for its values
+	leadingLines   []string          // preceding comments and blank lines
+	envoyValues    map[string]string // Envoy's JSON value, by request name
+	waypointValues map[string]string // only where gowaypoint differs
+	reason         []string          // comment that explains the difference
 }
 
-// classes replace what differs from run to run.
+// normalizers maps each fixture class to a function that masks the parts of a
+// value that vary between runs.
 var normalizers = map[string]func(string) string{
-	"":       func(v string) string { return v },
-	"number": regexpReplacer(`-?[0-9]+`, "0"), // of unknown size; on a busy machine Envoy logs handshakes that took less than nothing
-	"digits": regexpReplacer(`[0-9]`, "0"),    // as many as there are
-	// Also in the afternoon, and with blanks before small numbers; "Day" is the name of a month, too.
-	"date":   regexpReplacer(`  [0-9]`, " 00", `[0-9]`, "0", `\b[A-Z][a-z]{2,8}`, "Day", `\bPM\b`, "AM"),
-	"hex":    regexpReplacer(`[0-9a-f]`, "x"),
-	"size":   func(v string) string { return v }, // less the digits of x-envoy-upstream-service-time
-	"packed": func(v string) string { return v }, // likewise of what the client is sent; of HTTP/2 0, since HPACK depends on what went before
-	"tunnel": func(v string) string { return v }, // 0 of a CONNECT, which carries answers of different sizes
+	"": func(v string) string { return v },
+	// A number can have any length. On a busy machine, Envoy even logs negative
+	// handshake durations.
+	"number": regexpReplacer(`-?[0-9]+`, "0"),
+	"digits": regexpReplacer(`[0-9]`, "0"), // keeps the number of digits
+	// Dates also vary in AM or PM and in space-padded numbers. "Day" replaces
+	// the names of both days and months.
+	"date": regexpReplacer(`  [0-9]`, " 00", `[0-9]`, "0", `\b[A-Z][a-z]{2,8}`, "Day", `\bPM\b`, "AM"),
+	"hex":  regexpReplacer(`[0-9a-f]`, "x"),
+	// For "size", the caller subtracts the varying digits of
+	// x-envoy-upstream-service-time.
+	"size": func(v string) string { return v },
+	// "packed" is like "size" for bytes sent downstream. In HTTP/2 it becomes
+	// 0, because HPACK sizes depend on earlier requests.
+	"packed": func(v string) string { return v },
+	// "tunnel" becomes 0 for a CONNECT, which carries responses of varying
+	// size.
+	"tunnel": func(v string) string { return v },
 	"some":   regexpReplacer(`(?s)".+"`, `"…"`),
 }
 
@@ -48,7 +60,8 @@ func regexpReplacer(pairs ...string) func(string) string {
 	}
 }
 
-// others is, in a fixture, every request that is not named.
+// defaultRequestKey is the name that a fixture uses for all requests that it
+// does not list.
 const defaultRequestKey = "others"
 
 func readFixtures(t *testing.T) []*operatorFixture {
@@ -102,7 +115,8 @@ func readFixtures(t *testing.T) []*operatorFixture {
 	return all
 }
 
-// want is what Envoy and we are to log of a request.
+// want returns the values that Envoy and gowaypoint are expected to log for the
+// named request.
 func (f *operatorFixture) want(request string) (envoyValue, waypointValue string) {
 	envoyValue, ok := f.envoyValues[request]
 	if !ok {
@@ -116,7 +130,8 @@ func (f *operatorFixture) want(request string) (envoyValue, waypointValue string
 	return envoyValue, waypointValue
 }
 
-// writeFixtures writes them with the values that they have now.
+// writeFixtures rewrites [operatorFile] with the current values of all
+// fixtures.
 func writeFixtures(t *testing.T, all []*operatorFixture, requests []string) {
 	t.Helper()
 	var b bytes.Buffer
@@ -137,12 +152,14 @@ func writeFixtures(t *testing.T, all []*operatorFixture, requests []string) {
 			writeValues(&b, "ours, ", f.waypointValues, requests)
 		}
 	}
-	if err := os.WriteFile(operatorFile, b.Bytes(), 0o644); err != nil { //nolint:gosec // a file of the repository
+	if err := os.WriteFile(operatorFile, b.Bytes(), 0o644); err != nil { // the file is checked in
 		t.Fatal(err)
 	}
 }
 
-// writeValues writes the requests of each value together; those of Envoy's most frequent value are the others.
+// writeValues writes one line for each distinct value, listing the requests
+// that have it. Envoy's most frequent value is written under
+// [defaultRequestKey].
 func writeValues(b *bytes.Buffer, prefix string, values map[string]string, requests []string) {
 	var order []string
 	requestsByValue := map[string][]string{}
@@ -164,10 +181,13 @@ func writeValues(b *bytes.Buffer, prefix string, values map[string]string, reque
 	}
 }
 
-// withoutFixture are the operators that no configuration of istiod's can have, since they need an extension that it does not list.
+// operatorsWithoutFixture lists the operators that cannot occur in a
+// configuration from istiod, because they need an extension that istiod does
+// not enable.
 var operatorsWithoutFixture = []string{"FILE_CONTENT", "SECRET"}
 
-// An operator that the compiler of formats knows has a fixture, in which it is used.
+// TestEachOperatorHasAFixture verifies that every operator that the format
+// compiler supports is used in a fixture.
 func TestEachOperatorHasAFixture(t *testing.T) {
 	covered := map[string]bool{}
 	for _, f := range readFixtures(t) {

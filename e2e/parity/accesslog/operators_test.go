@@ -14,7 +14,8 @@ import (
 	"testing"
 	"time"
 
-	// The types that the configuration names, for the control plane's reading of it.
+	// This import registers a protobuf type that the control plane needs to
+	// parse the configuration.
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/formatter/req_without_query/v3"
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
@@ -23,22 +24,27 @@ import (
 
 var record = flag.Bool("record", false, "write the values that Envoy and we log to testdata/operators.txt")
 
-// shown are the requests of testdata/faults.txt whose values the fixtures have. "connect" is the CONNECT of the first.
+// fixtureRequests lists the requests from testdata/faults.txt whose values the
+// fixtures record. "connect" is the CONNECT request that carries the first of
+// them.
 var fixtureRequests = []string{
 	"ok", "odd", "ok-2", "ok-upstream-2", "grpc-ok", "grpc-status", "denied-with-body", "direct-response",
 	"rewritten", "tls",
 	"closed-retried", "timeout", "tcp", "tcp-closed", "connect",
 }
 
-// overHTTP2 are those of them that go over HTTP/2 on either side.
+// http2Requests holds the [fixtureRequests] that use HTTP/2 downstream or
+// upstream.
 var http2Requests = map[string]bool{
 	"ok-2": true, "ok-upstream-2": true, "grpc-ok": true, "grpc-status": true, "connect": true,
 }
 
-// The ports of the applications that no tunnel leads to: the same on both sides, so that values are.
+// http2Port and tlsPort are the ports of the upstream servers that are reached
+// without HBONE. They are fixed, so that both sides log the same values.
 const http2Port, tlsPort = 8081, 8443
 
-// forms are the four ways in which a format is written.
+// logForms lists the four variants of a log format, namely JSON and text, each
+// with and without omit_empty_values.
 var logForms = []struct {
 	name       string
 	json, omit bool
@@ -47,13 +53,15 @@ var logForms = []struct {
 	{"text without empty values", false, true},
 }
 
-// separator parts the values of a line of text.
+// valueSeparator separates the values in a text log line.
 const valueSeparator = " ¦ "
 
-// operatorFormats are set by the test before the proxies start.
+// operatorFixtures holds the operators under test. It is set before the proxies
+// start.
 var operatorFixtures []*operatorFixture
 
-// operatorLoggers log every operator, in each form to a file of its own.
+// operatorLoggers returns a logger for each of the [logForms]. Each logs every
+// operator to a separate file.
 func operatorLoggers(s *sidebyside.Side) (all []any) {
 	for _, form := range logForms {
 		var names []string
@@ -81,7 +89,7 @@ func operatorLoggers(s *sidebyside.Side) (all []any) {
 	return all
 }
 
-// someMetadata has a value of each kind.
+// sampleMetadata returns filter metadata that has a value of each type.
 func sampleMetadata(where string) object {
 	return object{"filter_metadata": object{"test": object{
 		"where": where, "number": 1.5, "whole": 7, "yes": true, "none": nil,
@@ -90,13 +98,14 @@ func sampleMetadata(where string) object {
 	}}}
 }
 
-// upstreamTLS is the transport socket of HBONE connections, for one that is none.
+// upstreamTLSSocket returns a copy of the HBONE transport socket, adapted for a
+// plain TLS upstream.
 func upstreamTLSSocket(r *testmesh.Resources) object {
 	for _, c := range r.Clusters {
 		if c["name"] == "connect_originate" {
 			b, err := json.Marshal(c["transport_socket"])
 			if err != nil {
-				panic(err) // it came from JSON
+				panic(err) // the value was decoded from JSON
 			}
 			var socket object
 			if err := json.Unmarshal(b, &socket); err != nil {
@@ -111,18 +120,21 @@ func upstreamTLSSocket(r *testmesh.Resources) object {
 	panic("no cluster connect_originate")
 }
 
-// serveTLS is an application behind TLS of its own.
+// startTLSServer starts an upstream server that terminates TLS itself, and
+// returns its address.
 func startTLSServer(s *sidebyside.Side) string {
 	l := s.ListenOn(tlsPort)
 	server := &http.Server{TLSConfig: s.PodTLS(),
-		Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { //nolint:gosec // of this test
+		// A test server needs no timeouts.
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			_, _ = io.WriteString(w, "ok")
 		})}
-	go func() { _ = server.ServeTLS(l, "", "") }() // ends with the listener
+	go func() { _ = server.ServeTLS(l, "", "") }() // returns when the listener closes
 	return l.Addr().String()
 }
 
-// compareOperators holds the logged values against the fixtures, or writes these.
+// compareOperators compares the logged values with the fixtures. With -record,
+// it rewrites the fixtures instead.
 func compareOperators(
 	t *testing.T, all []*operatorFixture, lab *sidebyside.Lab, ports map[*sidebyside.Side]map[string]int,
 ) {
@@ -152,7 +164,8 @@ func compareOperators(
 		if len(f.waypointValues) > 0 && len(f.reason) == 0 {
 			t.Errorf("%s: ours differs from Envoy, and %s does not say why", f.format, operatorFile)
 		}
-		// The other forms are equal wherever JSON is.
+		// If the proxies agree in JSON, they must also agree in the other log
+		// forms.
 		for i := 1; i < len(logForms); i++ {
 			for name := range ports[lab.Envoy] {
 				if envoyLogs[0][name] != nil {
@@ -165,13 +178,18 @@ func compareOperators(
 				}
 				if (name == "tcp-authz-fails" || name == "tcp-unauthorized") &&
 					strings.HasPrefix(f.format, "%UPSTREAM_") {
-					continue // Envoy has dialled the endpoint by the time it refuses the client, and ours has not: docs/reference/envoy-differences.md
+					// Envoy has already dialed the endpoint when it denies the
+					// client, but gowaypoint has not. See
+					// docs/reference/envoy-differences.md.
+					continue
 				}
 				a, b = f.normalizedValue(lab.Envoy, envoyLogs, i, name, ports[lab.Envoy][name]),
 					f.normalizedValue(lab.Waypoint, waypointLogs, i, name, ports[lab.Waypoint][name])
-				if a != b && (logForms[i].json || f.format != "%QUERY_PARAM(ctl)%") { // docs/reference/envoy-differences.md: control characters
+				// Control characters differ, as described in
+				// docs/reference/envoy-differences.md.
+				if a != b && (logForms[i].json || f.format != "%QUERY_PARAM(ctl)%") {
 					t.Errorf("%s of %s as %s: Envoy logs %s, we %s", f.format, name, logForms[i].name, a, b)
-					break // the others are likely to differ in the same way
+					break // other requests likely differ in the same way
 				}
 			}
 		}
@@ -181,10 +199,12 @@ func compareOperators(
 	}
 }
 
-// values are those of one request's line, by format, as JSON.
+// operatorValues maps each operator in one log line to its JSON-encoded value.
 type operatorValues map[string]string
 
-// operatorLines reads the logs of a side: by form, then by the client's port ("connect" and the port for a CONNECT).
+// readOperatorLogs reads a side's operator logs. The result is indexed by log
+// form and then by the client's port, which has the prefix "connect " for a
+// CONNECT request.
 func readOperatorLogs(t *testing.T, s *sidebyside.Side, all []*operatorFixture) []map[string]operatorValues {
 	t.Helper()
 	out := make([]map[string]operatorValues, len(logForms))
@@ -220,7 +240,8 @@ func readOperatorLogs(t *testing.T, s *sidebyside.Side, all []*operatorFixture) 
 	return out
 }
 
-// neutral is an operator's value of a request without what differs from run to run.
+// normalizedValue returns the value that f's operator logged for a request,
+// with the parts that vary between runs masked.
 func (f *operatorFixture) normalizedValue(
 	s *sidebyside.Side, lines []map[string]operatorValues, form int, request string, port int,
 ) string {
@@ -242,7 +263,8 @@ func (f *operatorFixture) normalizedValue(
 	}
 	if f.class == "size" ||
 		f.class == "packed" && strings.HasPrefix(f.format, "%DOWNSTREAM") && strings.HasSuffix(f.format, "_SENT%") {
-		// One answer takes 0 ms, another 12.
+		// The length of x-envoy-upstream-service-time varies, because one
+		// response takes 0 ms and another 12 ms.
 		serviceTime := strings.Trim(lines[0][key]["%RESP(x-envoy-upstream-service-time)%"], `"`)
 		if n, err := strconv.Atoi(strings.Trim(v, `"`)); err == nil && n > 0 && serviceTime != "null" &&
 			serviceTime != "" {
@@ -252,22 +274,26 @@ func (f *operatorFixture) normalizedValue(
 	return normalizers[f.class](s.Normalize(v))
 }
 
-// settle ends both proxies when they have written. Envoy writes its files when it ends; ours is killed, and writes each of them once a second. So the test waits until
-// the log services have heard of all faults, and then for longer than that second.
+// flushLogsAndStop stops both proxies after they have written their logs. Envoy
+// flushes its files when it exits, but gowaypoint is killed and flushes once a
+// second. The function therefore waits until the log services have received all
+// faults, and then for more than a second.
 func flushLogsAndStop(lab *sidebyside.Lab, all []faultCase, ports map[*sidebyside.Side]map[string]int) {
-	end := time.Now().Add(responseTimeout) // what is missing then, the comparisons name
+	end := time.Now().Add(responseTimeout) // the comparisons report anything still missing
 	lab.Each(func(s *sidebyside.Side) {
 		for !allFaultsLogged(s, all, ports[s]) && time.Now().Before(end) {
 			time.Sleep(20 * time.Millisecond)
 		}
 	})
-	// Each look asks the admin port, so that no time counts in which the proxy does not run.
+	// Each iteration queries the admin port, so that time during which the
+	// proxy is not running does not count.
 	admin := lab.Waypoint.Proxy.(interface {
 		Admin(ctx context.Context, method, path string) ([]byte, error)
 	})
 	for range 15 {
 		time.Sleep(100 * time.Millisecond)
-		_, _ = admin.Admin(context.Background(), http.MethodGet, "/ready") // a proxy that has ended fails the test when it is stopped
+		// Stop reports a proxy that has exited.
+		_, _ = admin.Admin(context.Background(), http.MethodGet, "/ready")
 	}
 	lab.Each((*sidebyside.Side).Stop)
 }

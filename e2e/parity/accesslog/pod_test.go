@@ -12,8 +12,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
 )
 
-// arrived lets pod and client wait for each other, on each side. The channel of a query is closed when the pod hangs in that request. The channel of a path is
-// closed when the client has the beginning of its answer.
+// syncPoints holds the channels with which each side's pod and client wait for
+// each other. The channel for a query string is closed when the pod hangs in
+// that request. The channel for a path is closed when the client has received
+// the start of the response.
 var syncPoints sync.Map
 
 func syncPoint(s *sidebyside.Side, query string) chan struct{} {
@@ -21,35 +23,38 @@ func syncPoint(s *sidebyside.Side, query string) chan struct{} {
 	return c.(chan struct{})
 }
 
-// arrive tells the pod that the client has the beginning of its answer. Several may ask for the same path.
+// signalResponseStarted notifies the pod that the client has received the start
+// of the response for path. It may be called several times for the same path.
 func signalResponseStarted(s *sidebyside.Side, path string) {
 	if _, loaded := syncPoints.LoadOrStore(s.Name+" has "+path, nil); !loaded {
 		close(syncPoint(s, path))
 	}
 }
 
-// awaitClient returns when the client that has asked for a path has the beginning of its answer: the proxy has passed that on.
+// awaitResponseStarted waits until the client that requested path has received
+// the start of the response, which shows that the proxy has forwarded it.
 func awaitResponseStarted(s *sidebyside.Side, path string) {
 	select {
 	case <-syncPoint(s, path):
-	case <-time.After(responseTimeout): // the logs differ then
+	case <-time.After(responseTimeout): // the log comparison will fail
 	}
 }
 
-// patience is how long a client waits for an answer.
+// responseTimeout is how long a client waits for a response.
 const responseTimeout = 15 * time.Second
 
-// pod is the application: the last part of a path is what it does.
+// servePod is the pod's application. The last segment of a request's path
+// selects its behavior.
 func servePod(s *sidebyside.Side, c *sidebyside.Conn) {
 	if b, err := c.Peek(1); err == nil && b[0] == 'x' { // a TCP client
 		if c.Buffered() == len(tcpResetService)+1 {
-			_, _ = io.WriteString(c, "x") // it may go
+			_, _ = io.WriteString(c, "x") // the client may have disconnected
 			_, _ = c.Discard(c.Buffered())
-			_, _ = c.Peek(1) // so that it has been passed on
+			_, _ = c.Peek(1) // wait until the client has received it
 			c.Reset()
 			return
 		}
-		_, _ = io.Copy(c, c.Reader) // it may go
+		_, _ = io.Copy(c, c.Reader) // the client may have disconnected
 		return
 	}
 	c.ServeHTTP1(func(r *http.Request) bool {
@@ -58,7 +63,7 @@ func servePod(s *sidebyside.Side, c *sidebyside.Conn) {
 			return err == nil
 		}
 		switch behavior := r.URL.Path[strings.LastIndexByte(r.URL.Path, '/')+1:]; behavior {
-		case "hang": // until the proxy gives up
+		case "hang": // until the proxy closes the connection
 			if r.URL.RawQuery != "" {
 				close(syncPoint(s, r.URL.RawQuery))
 			}
@@ -87,7 +92,7 @@ func servePod(s *sidebyside.Side, c *sidebyside.Conn) {
 			}
 			_, _ = c.Peek(1)
 			return false
-		case "page": // of an application that does not speak gRPC
+		case "page": // an error page from a non-gRPC application
 			write("HTTP/1.1 503 No\r\ncontent-type: text/html\r\ncontent-length: 2\r\nconnection: close\r\n\r\nno")
 			return false
 		case "early":
@@ -97,7 +102,7 @@ func servePod(s *sidebyside.Side, c *sidebyside.Conn) {
 		case "websocket", "websocket-stays":
 			write("HTTP/1.1 101 Switching Protocols\r\nupgrade: websocket\r\nconnection: upgrade\r\n\r\nhello")
 			if behavior == "websocket-stays" {
-				_, _ = io.Copy(io.Discard, c.Reader) // until the client has gone
+				_, _ = io.Copy(io.Discard, c.Reader) // until the client disconnects
 			}
 			return false
 		case "retried", "503":
@@ -107,18 +112,23 @@ func servePod(s *sidebyside.Side, c *sidebyside.Conn) {
 		if _, err := io.Copy(io.Discard, r.Body); err == nil {
 			write("HTTP/1.1 200 OK\r\ncontent-length: 2\r\nconnection: close\r\n\r\nok")
 		}
-		return false // a kept connection that ends would be tried again (docs/reference/envoy-differences.md), and which request meets it is chance
+		// Do not reuse connections. A request on a reused connection that
+		// closes would be retried (see docs/reference/envoy-differences.md),
+		// and it is unpredictable which request that affects.
+		return false
 	})
 }
 
-// serveHTTP2 is an application that speaks HTTP/2 without TLS, outside of HBONE.
+// startHTTP2Server starts a plaintext HTTP/2 upstream server that is reached
+// without HBONE, and returns its address.
 func startHTTP2Server(s *sidebyside.Side) string {
 	l := s.ListenOn(http2Port)
 	protocols := new(http.Protocols)
 	protocols.SetUnencryptedHTTP2(true)
 	server := &http.Server{Protocols: protocols,
-		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { //nolint:gosec // of this test
-			_, _ = io.Copy(io.Discard, r.Body) // an error shows in the answer
+		// A test server needs no timeouts.
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			_, _ = io.Copy(io.Discard, r.Body) // an error shows in the response
 			switch r.URL.Path[strings.LastIndexByte(r.URL.Path, '/')+1:] {
 			case "hang":
 				<-r.Context().Done()
@@ -146,6 +156,6 @@ func startHTTP2Server(s *sidebyside.Side) string {
 				_, _ = io.WriteString(w, "ok")
 			}
 		})}
-	go func() { _ = server.Serve(l) }() // ends with the listener
+	go func() { _ = server.Serve(l) }() // returns when the listener closes
 	return l.Addr().String()
 }

@@ -16,7 +16,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
 )
 
-// limits puts the rate limit filters into a chain, and returns routes that run into them: /limited has no token, the others ask a service.
+// addRateLimitFilters adds the local and global rate limit filters to hcm and
+// returns routes that trigger them. The route /limited has an empty token
+// bucket, and the other routes call the rate limit service.
 func addRateLimitFilters(hcm object, pod any) []any {
 	const (
 		local  = "type.googleapis.com/envoy.extensions.filters.http.local_ratelimit.v3.LocalRateLimit"
@@ -55,7 +57,8 @@ func addRateLimitFilters(hcm object, pod any) []any {
 	return routes
 }
 
-// limitService says no to /over-limit, thinks about /limit-hangs for ever, and does not know of others.
+// A rateLimitServer reports /over-limit as over the limit, never responds for
+// /limit-hangs, and returns an error for other paths.
 type rateLimitServer struct {
 	servicev3.UnimplementedRateLimitServiceServer
 	side *sidebyside.Side
@@ -81,6 +84,6 @@ func startRateLimitServer(s *sidebyside.Side) string {
 	l := s.Listen()
 	server := grpc.NewServer()
 	servicev3.RegisterRateLimitServiceServer(server, &rateLimitServer{side: s})
-	go func() { _ = server.Serve(l) }() // ends with the listener
+	go func() { _ = server.Serve(l) }() // returns when the listener closes
 	return l.Addr().String()
 }

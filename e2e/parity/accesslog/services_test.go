@@ -21,14 +21,16 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
-	// The types that the configuration names, for the control plane's reading of it.
+	// These imports register the protobuf types that the control plane needs to
+	// parse the configuration.
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/grpc/v3"
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/open_telemetry/v3"
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
 )
 
-// serviceLoggers log to an access log service, HTTP and TCP, and to an OpenTelemetry collector, which is the same process.
+// serviceLoggers returns the HTTP and TCP gRPC access loggers and an
+// OpenTelemetry logger. All of them send to the same [logService].
 func serviceLoggers() []any {
 	tags := []any{
 		object{"tag": "literal", "literal": object{"value": "l"}},
@@ -94,15 +96,18 @@ func serviceLoggers() []any {
 	}
 }
 
-// logService keeps what it gets.
+// A logService is an access log service and OpenTelemetry collector that stores
+// the entries that it receives.
 type logService struct {
 	alsv3.UnimplementedAccessLogServiceServer
 	logspb.UnimplementedLogsServiceServer
-	mu      sync.Mutex
-	entries map[string]map[string]string // by kind of logger and client's port: fields by path
+	mu sync.Mutex
+	// entries holds the flattened fields of each entry, keyed by logger name
+	// and client port.
+	entries map[string]map[string]string
 }
 
-// logServices has one for each side.
+// logServices maps the name of each side to its *logService.
 var logServices sync.Map
 
 func startLogService(s *sidebyside.Side) string {
@@ -112,7 +117,7 @@ func startLogService(s *sidebyside.Side) string {
 	server := grpc.NewServer()
 	alsv3.RegisterAccessLogServiceServer(server, service)
 	logspb.RegisterLogsServiceServer(server, service)
-	go func() { _ = server.Serve(l) }() // ends with the listener
+	go func() { _ = server.Serve(l) }() // returns when the listener closes
 	return l.Addr().String()
 }
 
@@ -164,7 +169,8 @@ func (s *logService) store(name string, port any, m proto.Message) {
 	s.entries[fmt.Sprint(name, " ", port)] = fields
 }
 
-// reported tells whether each logger of a side has sent its service an entry of each fault.
+// allFaultsLogged reports whether each of a side's service loggers has sent an
+// entry for each fault.
 func allFaultsLogged(s *sidebyside.Side, all []faultCase, ports map[string]int) bool {
 	v, _ := logServices.Load(s.Name)
 	service := v.(*logService)
@@ -181,7 +187,9 @@ func allFaultsLogged(s *sidebyside.Side, all []faultCase, ports map[string]int) 
 	return true
 }
 
-// flatten writes the values in v under their paths: commonProperties.responseFlags.noRouteFound. An attribute's path has its key.
+// flatten stores each leaf value of v in into under its dotted path, such as
+// commonProperties.responseFlags.noRouteFound. The path of an attribute
+// contains the attribute's key instead of its index.
 func flatten(into map[string]string, at string, v any) {
 	switch v := v.(type) {
 	case object:
@@ -201,11 +209,13 @@ func flatten(into map[string]string, at string, v any) {
 	}
 }
 
-// varying are fields of which it counts that they are there: times, sizes that compression or times have a part in, ids, ports.
+// varyingFields matches the fields that are compared only for presence. These
+// are times, IDs, ports, and sizes that depend on compression or timing.
 var varyingFields = regexp.MustCompile(
 	`(?i)time|duration$|bytes|traceid|spanid|streamid|requestid|portvalue|^attributes\.port`)
 
-// compareServices holds what the services got against each other.
+// compareServices compares the entries that the two sides sent to their log
+// services.
 func compareServices(t *testing.T, all []faultCase, lab *sidebyside.Lab, ports map[*sidebyside.Side]map[string]int) {
 	known := sidebyside.ReadDifferences(t, "testdata/services.txt")
 	fields := func(s *sidebyside.Side, logger, name string) map[string]string {

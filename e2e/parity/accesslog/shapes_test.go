@@ -15,7 +15,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// shapes are the formats of testdata/shapes.txt. The test sets them before the proxies start.
+// formatShapes holds the log formats from testdata/shapes.txt. It is set before
+// the proxies start.
 var formatShapes []string
 
 func readShapes(t *testing.T) (all []string) {
@@ -34,7 +35,8 @@ func shapeLogPath(s *sidebyside.Side, i int, omit bool) string {
 	return filepath.Join(s.Dir, "shape"+strconv.Itoa(i)+strconv.FormatBool(omit))
 }
 
-// shapeLoggers log each shape twice, with empty values and without. Each line begins with the client's port.
+// shapeLoggers returns two loggers for each of the [formatShapes], with and
+// without omit_empty_values. Each log line begins with the client's port.
 func shapeLoggers(s *sidebyside.Side) (all []any) {
 	for i, shape := range formatShapes {
 		for _, omit := range []bool{false, true} {
@@ -51,7 +53,8 @@ func shapeLoggers(s *sidebyside.Side) (all []any) {
 	return all
 }
 
-// beginning has the port that a line begins with, of text or of JSON.
+// leadingPortPattern captures the client's port at the start of a text or JSON
+// log line.
 var leadingPortPattern = regexp.MustCompile(`^(?:\{"a port":)?([0-9]+)`)
 
 func compareShapes(t *testing.T, lab *sidebyside.Lab, ports map[*sidebyside.Side]map[string]int) {
@@ -68,7 +71,7 @@ func compareShapes(t *testing.T, lab *sidebyside.Lab, ports map[*sidebyside.Side
 			})
 			for _, name := range fixtureRequests {
 				if name == "connect" {
-					continue // another listener logs it
+					continue // another listener logs the CONNECT
 				}
 				envoyLine, waypointLine := lines[lab.Envoy][strconv.Itoa(ports[lab.Envoy][name])],
 					lines[lab.Waypoint][strconv.Itoa(ports[lab.Waypoint][name])]
@@ -78,7 +81,7 @@ func compareShapes(t *testing.T, lab *sidebyside.Lab, ports map[*sidebyside.Side
 				if envoyLine != waypointLine {
 					t.Errorf("%s of %s, omit_empty_values %v:\n\tEnvoy %s\n\twe    %s", shape, name, omit,
 						envoyLine, waypointLine)
-					break // the others are likely to differ in the same way
+					break // other requests likely differ in the same way
 				}
 			}
 		}

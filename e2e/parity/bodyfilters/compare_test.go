@@ -18,7 +18,8 @@ import (
 
 	"golang.org/x/net/http2"
 
-	// The types that the configuration names, for the control plane's reading of it.
+	// These imports register the protobuf types that the control plane needs to
+	// parse the configuration.
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/compression/brotli/compressor/v3"
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/compression/gzip/compressor/v3"
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/compression/zstd/compressor/v3"
@@ -39,23 +40,27 @@ func TestMain(m *testing.M) { sidebyside.Main(m) }
 
 type object = map[string]any
 
-// group is a chain of filters, and what is sent through it.
+// A filterGroup is a filter chain together with the requests that are sent
+// through it.
 type filterGroup struct {
 	Name    string   `json:"name"`
-	Filters []object `json:"filters"` // typed_config, each named filter-0 and so on
-	// Routes are the filters' configurations below a path: by path, then by the filter's name.
+	Filters []object `json:"filters"` // typed_config of filter-0, filter-1 and so on
+	// Routes holds per-route filter configurations, keyed by path prefix and
+	// then by filter name.
 	Routes map[string]object `json:"routes"`
-	// HTTP2: the backend speaks it.
+	// HTTP2 makes the backend use HTTP/2.
 	HTTP2 bool `json:"http2"`
-	// Requests are "header=value … METHOD /path body", where body may have Go escapes. The backend answers with what the query says: status,
-	// size and headers, or with the request that it got (echo=1). Trailers begin with trailer-.
+	// Requests have the form "header=value ... METHOD /path body", where body
+	// may contain Go escapes. The query string sets the status, size and
+	// headers of the backend's response, and echo=1 makes the backend echo the
+	// request. Query parameters that begin with "trailer-" set trailers.
 	Requests []string `json:"requests"`
 }
 
 func (g *filterGroup) configure(r *testmesh.Resources) {
 	hcm := sidebyside.ConnectionManager(r)
 	isRBAC := func(f any) bool { return f.(object)["name"] == "envoy.filters.http.rbac" }
-	filters := slices.DeleteFunc(hcm["http_filters"].([]any), isRBAC) // any method passes
+	filters := slices.DeleteFunc(hcm["http_filters"].([]any), isRBAC) // allow every method
 	for i, c := range g.Filters {
 		filters = slices.Insert(filters, len(filters)-1,
 			any(object{"name": fmt.Sprint("filter-", i), "typed_config": c}))
@@ -73,7 +78,8 @@ func (g *filterGroup) configure(r *testmesh.Resources) {
 	host["routes"] = append(routes, baseRoute)
 }
 
-// ServeHTTP is the backend.
+// ServeHTTP implements the backend. It builds the response from the request's
+// query string.
 func (g *filterGroup) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	body := bytes.Repeat([]byte("hello world "), 10_000)
@@ -89,7 +95,7 @@ func (g *filterGroup) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		body = fmt.Appendf(nil, "%s %q %v", formatHeaders(r.Header), got, err)
 	}
-	if q.Has("frame") { // of gRPC
+	if q.Has("frame") { // wrap the body in a gRPC frame
 		body = append([]byte{0, 0, 0, byte(len(body) >> 8), byte(len(body))}, body...)
 	}
 	for name, values := range q {
@@ -106,7 +112,7 @@ func (g *filterGroup) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if status, err := strconv.Atoi(q.Get("status")); err == nil {
 		w.WriteHeader(status)
 	}
-	_, _ = w.Write(body) // who has gone needs none
+	_, _ = w.Write(body) // the client may have disconnected
 }
 
 func gunzip(b []byte) []byte {
@@ -120,7 +126,9 @@ func gunzip(b []byte) []byte {
 	return b
 }
 
-// dull are headers that the proxies add whatever the filters do; e2e/routing, e2e/accesslog and e2e/tracing look at them.
+// ignoredHeaders lists the headers that are excluded from comparisons, because
+// they are added regardless of the filters. e2e/parity/routing,
+// e2e/parity/accesslog and e2e/parity/tracing cover them.
 var ignoredHeaders = []string{"Date", "X-Request-Id", "X-Forwarded-Proto", "X-Envoy-Upstream-Service-Time",
 	"X-Envoy-Attempt-Count", "User-Agent",
 	"X-Envoy-Expected-Rq-Timeout-Ms", "Server"}
@@ -135,17 +143,19 @@ func formatHeaders(h http.Header) string {
 	return strings.Join(lines, ";")
 }
 
-// serve speaks HTTP/1.1 or HTTP/2, as the configuration has it.
+// serve runs the backend on a tunnel, using HTTP/2 if g.HTTP2 is set and
+// HTTP/1.1 otherwise.
 func (g *filterGroup) serve(_ *sidebyside.Side, c *sidebyside.Conn) {
 	if g.HTTP2 {
 		(&http2.Server{}).ServeConn(c.Socket(), &http2.ServeConnOpts{Handler: g})
 		return
 	}
 	l := &singleConnListener{conn: c.Socket(), connClosed: make(chan struct{})}
-	_ = (&http.Server{Handler: g, ReadHeaderTimeout: time.Minute, ConnState: l.onConnState}).Serve(l) // ends with the connection
+	// Returns when the connection closes.
+	_ = (&http.Server{Handler: g, ReadHeaderTimeout: time.Minute, ConnState: l.onConnState}).Serve(l)
 }
 
-// single is a listener that has one connection.
+// A singleConnListener is a net.Listener that accepts one existing connection.
 type singleConnListener struct {
 	conn       net.Conn
 	connClosed chan struct{}
@@ -168,7 +178,8 @@ func (l *singleConnListener) onConnState(_ net.Conn, s http.ConnState) {
 func (l *singleConnListener) Close() error   { return nil }
 func (l *singleConnListener) Addr() net.Addr { return &net.TCPAddr{} }
 
-// outcome is what came of one request, by what it is.
+// sendRequest sends a request in the format of [filterGroup.Requests] and
+// returns the response's status, headers, trailers and body.
 func sendRequest(client *http.Client, request string) (map[string]string, error) {
 	method, path, body := http.MethodGet, "", ""
 	header := http.Header{}
@@ -189,7 +200,7 @@ func sendRequest(client *http.Client, request string) (map[string]string, error)
 		}
 	}
 	req, err := http.NewRequest(method, "http://a"+path,
-		strings.NewReader(body)) //nolint:noctx // the client has a timeout
+		strings.NewReader(body)) // the client has a timeout
 	if err != nil {
 		return nil, err
 	}
@@ -203,7 +214,7 @@ func sendRequest(client *http.Client, request string) (map[string]string, error)
 	switch resp.Header.Get("Content-Encoding") {
 	case "gzip":
 		text = gunzip(text)
-	case "br", "zstd": // the filter's own tests read these
+	case "br", "zstd": // the filter's unit tests decode these
 		text = []byte("compressed")
 	}
 	return map[string]string{

@@ -1,4 +1,6 @@
-// Package bodies compares the filters that change bodies: the same messages through our waypoint and through a real Envoy, with the compressor
-// and with gRPC-Web. What the client and the backend get must be equal, and Envoy's counters, save what testdata/differences-*.txt lists with a
-// reason.
+// Package bodyfilters compares filters that change bodies, such as the
+// compressor and gRPC-Web, in gowaypoint and a real Envoy. It sends the same
+// messages through both proxies. The messages that the client and the backend
+// receive, and the filters' counters, must be equal, except for the differences
+// that testdata/differences-*.txt lists with reasons.
 package bodyfilters

@@ -15,7 +15,8 @@ import (
 	"strings"
 	"testing"
 
-	// The types that the configuration names, for the control plane's reading of it.
+	// This import registers a protobuf type that the control plane needs to
+	// parse the configuration.
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
@@ -26,14 +27,14 @@ func TestMain(m *testing.M) { sidebyside.Main(m) }
 
 type object = map[string]any
 
-// originCase is one of testdata/cases.yaml.
+// An originationCase is an entry of testdata/cases.yaml.
 type originationCase struct {
 	Name                     string
 	HTTP2                    bool `json:"http2"`
 	Options, TLS, Validation object
 	Untrusted                bool
-	Hostname                 string // of the endpoint
-	Rewrite                  string // host_rewrite_literal of the route
+	Hostname                 string // the endpoint's hostname
+	Rewrite                  string // the route's host_rewrite_literal
 	Requests                 []string
 }
 
@@ -43,7 +44,8 @@ type caseFile struct {
 
 const httpOptionsType = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
 
-// cluster leads to the server at address, whose certificate ca verifies.
+// clusterConfig returns the case's cluster for the server at address. ca is the
+// PEM certificate that verifies the server.
 func (c *originationCase) clusterConfig(address, ca string) object {
 	o := sidebyside.StaticCluster(c.Name, address, c.HTTP2)
 	if c.Options != nil {
@@ -71,15 +73,16 @@ func (c *originationCase) clusterConfig(address, ca string) object {
 	return o
 }
 
-// serve starts a server that answers with the name that TLS was asked for, and with the host of the request.
+// startTLSServer starts a server that responds with the SNI and the Host header
+// of each request. It returns the server's address and PEM certificate.
 func startTLSServer(t *testing.T, s *sidebyside.Side) (address, ca string) {
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprintf(w, "SNI %q, host %q", r.TLS.ServerName, r.Host)
 	}))
-	_ = server.Listener.Close() // that of any address
+	_ = server.Listener.Close() // replaced by a listener in the side's network
 	server.Listener = s.Listen()
 	server.EnableHTTP2 = true
-	server.Config.ErrorLog = log.New(io.Discard, "", 0) // proxies that don't believe the certificate are what is tested
+	server.Config.ErrorLog = log.New(io.Discard, "", 0) // handshake failures are expected
 	server.TLS = &tls.Config{MinVersion: tls.VersionTLS12}
 	server.StartTLS()
 	t.Cleanup(server.Close)
@@ -129,10 +132,13 @@ func TestSameAsEnvoy(t *testing.T) {
 	lab.Compare(t, got, nil, "testdata/differences.txt")
 }
 
-// ask makes a request and returns what came of it. What a proxy says of a connection that failed is its own.
+// sendRequest sends a request and returns the response's status and body. It
+// omits the body of an error response, because the proxies describe connection
+// failures differently.
 func sendRequest(client *http.Client, path, request string) (map[string]string, error) {
 	words := strings.Split(request, " ")
-	r, err := http.NewRequest(http.MethodGet, "http://service/"+path, nil) //nolint:noctx // the client has a timeout
+	// The client has a timeout.
+	r, err := http.NewRequest(http.MethodGet, "http://service/"+path, nil)
 	if err != nil {
 		return nil, err
 	}

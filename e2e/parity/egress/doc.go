@@ -1,4 +1,6 @@
-// Package egress compares how TLS is made on the way to an endpoint: the same requests through our waypoint and through a real Envoy, to a
-// server that answers with the name that it was asked for. Which name that is, and whether the server's certificate is believed, must be
-// equal, save what testdata/differences.txt lists with a reason.
+// Package egress compares upstream TLS origination in gowaypoint and a real
+// Envoy. It sends the same requests through both proxies to a server that
+// responds with the SNI that it received. The proxies must send the same SNI
+// and agree on whether to trust the server's certificate, except for the
+// differences that testdata/differences.txt lists with reasons.
 package egress

@@ -15,7 +15,8 @@ import (
 
 	"google.golang.org/grpc"
 
-	// The types that the configuration names, for the control plane's reading of it.
+	// These imports register the protobuf types that the control plane needs to
+	// parse the configuration.
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_authz/v3"
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3"
 	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/auth/v3"
@@ -28,19 +29,23 @@ func TestMain(m *testing.M) { sidebyside.Main(m) }
 
 type object = map[string]any
 
-// filterCase is one of testdata/cases.yaml: a filter, which is disabled on all routes but its own, and requests for that.
+// A filterCase is an entry of testdata/cases.yaml. It has a filter, which is
+// enabled only on the case's routes, and the requests to send to those routes.
 type filterCase struct {
 	Name   string `json:"name"`
 	Filter object `json:"filter"`
-	// Route is the filter's configuration at the route, Host that at its virtual host.
+	// Route and Host are the filter's configurations for the route and the
+	// virtual host.
 	Route, Host object
-	// Requests are "header=value … METHOD /path body": the path's last part names the service's answer. Method and body may be missing; the
-	// body 1000bytes is as long as that. Each is made over HTTP/1.1 and over HTTP/2.
+	// Requests have the form "header=value ... METHOD /path body", where the
+	// method and body are optional. The last path segment selects the service's
+	// response. A body such as "1000bytes" is replaced with that many bytes.
+	// Each request is sent over HTTP/1.1 and HTTP/2.
 	Requests []string `json:"requests"`
 }
 
 type caseFile struct {
-	// GRPC and HTTP are what the service says, by name.
+	// GRPC and HTTP hold the authorization service's responses, keyed by name.
 	GRPC  map[string]object            `json:"grpc"`
 	HTTP  map[string]httpCheckResponse `json:"http"`
 	Cases []filterCase                 `json:"cases"`
@@ -51,7 +56,8 @@ const extAuthzTypeURL = "type.googleapis.com/envoy.extensions.filters.http.ext_a
 func filterName(i int) string { return fmt.Sprintf("authz-%d", i) }
 func caseHost(i int) string   { return fmt.Sprintf("case-%d:8080", i) }
 
-// mark is an RBAC filter as istiod puts it before ext_authz: its shadow rules mark the requests with x-mark.
+// shadowRBACFilter is an RBAC filter like the one that istiod puts before
+// ext_authz. Its shadow rules match requests that have an x-mark header.
 var shadowRBACFilter = object{"name": "envoy.filters.http.rbac", "typed_config": object{
 	"@type":                    "type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC",
 	"shadow_rules_stat_prefix": "istio_ext_authz_",
@@ -60,7 +66,8 @@ var shadowRBACFilter = object{"name": "envoy.filters.http.rbac", "typed_config":
 			"permissions": []any{object{"header": object{"name": "x-mark", "present_match": true}}},
 			"principals":  []any{object{"any": true}}}}}}}
 
-// configure adds the clusters of the services, a filter and a virtual host for each case.
+// configureCases adds the clusters of the authorization services to r, and a
+// filter and a virtual host for each case.
 func configureCases(r *testmesh.Resources, overGRPC, overHTTP string, cases []filterCase) {
 	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("authz", overGRPC, true),
 		sidebyside.StaticCluster("authz-http", overHTTP, false),
@@ -68,7 +75,7 @@ func configureCases(r *testmesh.Resources, overGRPC, overHTTP string, cases []fi
 	hcm := sidebyside.ConnectionManager(r)
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
 		return f.(object)["name"] == "envoy.filters.http.rbac"
-	}) // any method passes
+	}) // allow every method
 	added := []any{shadowRBACFilter}
 	rc := hcm["route_config"].(object)
 	pod := rc["virtual_hosts"].([]any)[0].(object)["routes"].([]any)[0].(object)["route"].(object)["cluster"]
@@ -113,7 +120,9 @@ func configureCases(r *testmesh.Resources, overGRPC, overHTTP string, cases []fi
 
 func merge(a, b object) object { maps.Copy(a, b); return a }
 
-// dull are headers that the proxies add whether somebody is asked or not; e2e/accesslog and e2e/tracing look at them.
+// ignoredHeaders lists the headers that are excluded from comparisons, because
+// they are added regardless of external authorization. e2e/parity/accesslog and
+// e2e/parity/tracing cover them.
 var ignoredHeaders = []string{
 	"X-Request-Id", "X-Forwarded-Proto", "X-Envoy-Upstream-Service-Time", "Traceparent", "Tracestate",
 	"X-Envoy-Attempt-Count", "User-Agent",
@@ -122,7 +131,7 @@ var ignoredHeaders = []string{
 func formatHeaders(h http.Header) string {
 	var lines []string
 	for _, k := range slices.Sorted(maps.Keys(h)) {
-		zeroLength := k == "Content-Length" && h.Get(k) == "0" // which Envoy does not say over HTTP/2
+		zeroLength := k == "Content-Length" && h.Get(k) == "0" // Envoy omits it in HTTP/2
 		if k == "Date" && len(h[k]) == 1 && h.Get(k) != "now" || zeroLength || slices.Contains(ignoredHeaders, k) {
 			continue
 		}
@@ -131,7 +140,8 @@ func formatHeaders(h http.Header) string {
 	return strings.Join(lines, ";")
 }
 
-// pod answers with the request that it got.
+// serveEcho is a pod application that responds with a description of each
+// request that it receives.
 func serveEcho(_ *sidebyside.Side, c *sidebyside.Conn) {
 	c.ServeHTTP1(func(r *http.Request) bool {
 		body, err := io.ReadAll(r.Body)
@@ -144,7 +154,8 @@ func serveEcho(_ *sidebyside.Side, c *sidebyside.Conn) {
 	})
 }
 
-// outcome is what came of one request, by what it is.
+// sendRequest sends a request in the format of [filterCase.Requests], tagged
+// with id, and returns the response's status, headers and body.
 func sendRequest(client *http.Client, host, request, id string) (map[string]string, error) {
 	method, path, body := http.MethodGet, "", ""
 	header := http.Header{}
@@ -173,7 +184,7 @@ func sendRequest(client *http.Client, host, request, id string) (map[string]stri
 		reader = strings.NewReader(body)
 	}
 	req, err := http.NewRequest(method, "http://"+host+path+separator+"id="+id,
-		reader) //nolint:noctx // the client has a timeout
+		reader) // the client has a timeout
 	if err != nil {
 		return nil, err
 	}
@@ -210,13 +221,14 @@ func TestSameAsEnvoy(t *testing.T) {
 			servicev3.RegisterAuthorizationServer(server, services[s.Name])
 			l, l2 := s.Listen(), s.Listen()
 			t.Cleanup(server.Stop)
-			go func() { _ = server.Serve(l) }()                  // ends with Stop
-			go func() { _ = http.Serve(l2, services[s.Name]) }() //nolint:gosec // ends with the listener
+			go func() { _ = server.Serve(l) }()                  // returns when Stop is called
+			go func() { _ = http.Serve(l2, services[s.Name]) }() // returns when the listener closes
 			configureCases(r, l.Addr().String(), l2.Addr().String(), f.Cases)
 		},
 	})
-	var outcomes [2][2][]sidebyside.Outcome // by side and version of HTTP
-	var all sync.WaitGroup                  // all at once, so that they wait together for a service that hangs
+	var outcomes [2][2][]sidebyside.Outcome // indexed by side and HTTP version
+	// Run concurrently, so that the waits for a hanging service overlap.
+	var all sync.WaitGroup
 	sides := []*sidebyside.Side{lab.Envoy, lab.Waypoint}
 	for i, s := range sides {
 		for v := range 2 {
@@ -234,7 +246,8 @@ func TestSameAsEnvoy(t *testing.T) {
 	lab.Compare(t, got, []string{".ext_authz."}, "testdata/differences.txt")
 }
 
-// askAll makes the requests of all cases in one version of HTTP.
+// sendAllRequests sends the requests of all cases with client and returns their
+// outcomes. v is 0 for HTTP/1.1 and 1 for HTTP/2.
 func sendAllRequests(
 	t *testing.T, client *http.Client, v int, cases []filterCase, authz *authzServer, isWaypoint bool,
 ) (got []sidebyside.Outcome) {
@@ -257,8 +270,9 @@ func sendAllRequests(
 	return got
 }
 
-// lengthen replaces the short timeouts of a filter's configuration. They are for tests in one process: here a service has to hear of a request within them, and
-// to answer some, on a busy machine.
+// extendTimeouts replaces the short timeouts in the filter configuration o,
+// which are meant for in-process tests. Here the service must receive, and
+// sometimes respond to, a request within the timeout, even on a busy machine.
 func extendTimeouts(o object) {
 	for name, v := range o {
 		if inner, ok := v.(object); ok {
@@ -269,7 +283,8 @@ func extendTimeouts(o object) {
 	}
 }
 
-// anonymous takes the principals out of a question of ours. Envoy knows none inside a tunnel.
+// stripPrincipals removes the principals from a check request that gowaypoint
+// sent. Envoy does not know the principals inside a tunnel.
 func stripPrincipals(checkRequest string) string {
 	for _, account := range []string{"client", "waypoint"} {
 		checkRequest = strings.Replace(checkRequest,

@@ -1,4 +1,7 @@
-// Package extauthz compares external authorization: the same requests through our waypoint and through a real Envoy, with the same filters
-// and the same authorization service, over gRPC and over HTTP. What that service is asked, and what the client and the backend get, must be
-// equal, save what testdata/differences.txt lists with a reason.
+// Package extauthz compares external authorization in gowaypoint and a real
+// Envoy. It sends the same requests through both proxies, with the same filters
+// and the same authorization service, over gRPC and over HTTP. The check
+// requests, and the messages that the client and the backend receive, must be
+// equal, except for the differences that testdata/differences.txt lists with
+// reasons.
 package extauthz

@@ -24,23 +24,25 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
 )
 
-// httpAnswer is what the service says over HTTP.
+// An httpCheckResponse is a response of the HTTP authorization service.
 type httpCheckResponse struct {
 	Status  int                 `json:"status"`
 	Headers map[string][]string `json:"headers"`
 	Body    string              `json:"body"`
 }
 
-// service is the authorization service of one side. It says what the last part of a request's path names.
+// An authzServer is the authorization service of one side. The last segment of
+// a request's path selects its response.
 type authzServer struct {
 	servicev3.UnimplementedAuthorizationServer
 	grpcResponses map[string]object
 	httpResponses map[string]httpCheckResponse
 	mu            sync.Mutex
-	received      map[string]string // by the request's id, which is in its query
+	received      map[string]string // keyed by the id query parameter
 }
 
-// what reads the name of an answer and the request's id off a path.
+// parseCheckPath returns the name of the response that path selects, and the
+// request's ID.
 func parseCheckPath(path string) (response, id string) {
 	u, err := url.Parse(path)
 	if err != nil {
@@ -61,7 +63,7 @@ func (s *authzServer) receivedRequests() map[string]string {
 	return maps.Clone(s.received)
 }
 
-// Check implements the service over gRPC.
+// Check implements the gRPC authorization service.
 func (s *authzServer) Check(ctx context.Context, q *servicev3.CheckRequest) (*servicev3.CheckResponse, error) {
 	a := q.GetAttributes()
 	name, id := parseCheckPath(a.GetRequest().GetHttp().GetPath())
@@ -74,7 +76,7 @@ func (s *authzServer) Check(ctx context.Context, q *servicev3.CheckRequest) (*se
 		a.GetRequest().GetHttp().Id = "some"
 	}
 	if http := a.GetRequest().GetHttp(); http.GetHeaders()["x-envoy-auth-partial-body"] == "true" {
-		http.Size = 0 // as much as has come so far
+		http.Size = 0 // the size of a partial body depends on timing
 	}
 	if p := a.GetSource().GetAddress().GetSocketAddress(); p.GetPortValue() > 1024 {
 		p.PortSpecifier = nil
@@ -103,7 +105,7 @@ func (s *authzServer) Check(ctx context.Context, q *servicev3.CheckRequest) (*se
 	return r, sidebyside.ToProto(response, r)
 }
 
-// ServeHTTP implements it over HTTP.
+// ServeHTTP implements the HTTP authorization service.
 func (s *authzServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	name, id := parseCheckPath(r.URL.RequestURI())
 	body, err := io.ReadAll(r.Body)
@@ -128,5 +130,5 @@ func (s *authzServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.Header()[http.CanonicalHeaderKey(k)] = v
 	}
 	w.WriteHeader(a.Status)
-	_, _ = io.WriteString(w, a.Body) // an error shows at the other end
+	_, _ = io.WriteString(w, a.Body) // the proxy sees any error
 }

@@ -12,7 +12,8 @@ import (
 
 	"google.golang.org/grpc"
 
-	// The types that the configuration names, for the control plane's reading of it.
+	// This import registers a protobuf type that the control plane needs to
+	// parse the configuration.
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_proc/v3"
 	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/ext_proc/v3"
 
@@ -24,17 +25,22 @@ func TestMain(m *testing.M) { sidebyside.Main(m) }
 
 type object = map[string]any
 
-// filterCase is one of testdata/cases.yaml: a filter, which is disabled on all routes but its own, and requests for that.
+// A filterCase is an entry of testdata/cases.yaml. It has a filter, which is
+// enabled only on the case's routes, and the requests to send to those routes.
 type filterCase struct {
 	Name string `json:"name"`
-	// Filter and Route are the filter's configuration, and that at its route.
+	// Filter is the filter's configuration, and Route holds its per-route
+	// overrides.
 	Filter object `json:"filter"`
 	Route  object `json:"route"`
-	// Direct names the processor by google_grpc, and not by a cluster.
+	// UseGoogleGRPC makes the filter address the ext_proc server with
+	// google_grpc instead of a cluster.
 	UseGoogleGRPC bool `json:"direct"`
-	// Says is what the processor says of a part of the messages: see processor.Process.
+	// Responses holds the ext_proc server's response for each processing phase.
+	// See [extProcServer.Process].
 	Responses object `json:"says"`
-	// Requests are "header=value … METHOD /path body". Each is made over HTTP/1.1 and over HTTP/2. The backend answers with the request that it got.
+	// Requests have the form "header=value ... METHOD /path body". Each is sent
+	// over HTTP/1.1 and HTTP/2, and the backend echoes it.
 	Requests []string `json:"requests"`
 }
 
@@ -43,14 +49,15 @@ const extProcTypePrefix = "type.googleapis.com/envoy.extensions.filters.http.ext
 func filterName(i int) string { return fmt.Sprintf("processor-%d", i) }
 func caseHost(i int) string   { return fmt.Sprintf("case-%d:8080", i) }
 
-// configure adds the processor's cluster, and a filter and a virtual host for each case.
+// configureCases adds the ext_proc server's cluster to r, and a filter and a
+// virtual host for each case.
 func configureCases(r *testmesh.Resources, address string, cases []filterCase) {
 	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("processor", address, true),
 		sidebyside.StaticCluster("closed", "127.0.0.1:1", true))
 	hcm := sidebyside.ConnectionManager(r)
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
 		return f.(object)["name"] == "envoy.filters.http.rbac"
-	}) // any method passes
+	}) // allow every method
 	rc := hcm["route_config"].(object)
 	pod := rc["virtual_hosts"].([]any)[0].(object)["routes"].([]any)[0].(object)["route"].(object)["cluster"]
 	var added, hosts []any
@@ -64,7 +71,7 @@ func configureCases(r *testmesh.Resources, address string, cases []filterCase) {
 		}
 		maps.Copy(config, c.Filter)
 		if config["message_timeout"] == nil {
-			config["message_timeout"] = "5s" // of a busy machine
+			config["message_timeout"] = "5s" // allow for a busy machine
 		}
 		added = append(added, object{"name": filterName(i), "typed_config": config})
 		perRoute := object{}
@@ -90,7 +97,9 @@ func configureCases(r *testmesh.Resources, address string, cases []filterCase) {
 	rc["virtual_hosts"] = hosts
 }
 
-// dull are headers that the proxies add whether somebody is shown them or not; e2e/accesslog and e2e/tracing look at them.
+// ignoredHeaders lists the headers that are excluded from comparisons, because
+// they are added regardless of external processing. e2e/parity/accesslog and
+// e2e/parity/tracing cover them.
 var ignoredHeaders = []string{"x-request-id", "x-forwarded-proto", "x-envoy-upstream-service-time", "traceparent",
 	"tracestate", "x-envoy-attempt-count", "user-agent", "date", "server",
 	"x-envoy-expected-rq-timeout-ms", "accept-encoding"}
@@ -108,7 +117,7 @@ func TestSameAsEnvoy(t *testing.T) {
 			servicev3.RegisterExternalProcessorServer(server, p)
 			l := s.Listen()
 			t.Cleanup(server.Stop)
-			go func() { _ = server.Serve(l) }() // ends with Stop
+			go func() { _ = server.Serve(l) }() // returns when Stop is called
 			configureCases(r, l.Addr().String(), cases)
 		},
 	})

@@ -1,3 +1,6 @@
-// Package extproc compares external processing: the same requests through our waypoint and through a real Envoy, with the same filter and the same
-// processor. What that is shown, and what the client and the backend get, must be equal, save what testdata/differences.txt lists with a reason.
+// Package extproc compares external processing in gowaypoint and a real Envoy.
+// It sends the same requests through both proxies, with the same filter and the
+// same external processor. The messages that the external processor, the client
+// and the backend receive must be equal, except for the differences that
+// testdata/differences.txt lists with reasons.
 package extproc

@@ -20,32 +20,38 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
 )
 
-// processor is the external processor of one side. It says of each part of a message what the case has for it, and of all others that they may go on.
+// An extProcServer is the external processing service of one side. For each
+// processing phase, it sends the response that the current case specifies, or
+// else lets the message continue unchanged.
 type extProcServer struct {
 	servicev3.UnimplementedExternalProcessorServer
 	mu            sync.Mutex
-	responses     map[string]any // by the part's name, such as request_headers
+	responses     map[string]any // keyed by phase, such as request_headers
 	received      []string
 	openStreams   sync.WaitGroup
-	streamStarted chan struct{} // gets a value when a stream begins
+	streamStarted chan struct{} // receives a value when a stream starts
 }
 
-// play names what the processor says from now on, and forgets what it was shown.
+// startCase sets the server's responses for the next request and clears its
+// transcript.
 func (p *extProcServer) startCase(scripted map[string]any) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.responses, p.received, p.streamStarted = scripted, nil, make(chan struct{}, 1)
 }
 
-// awaitStream waits until a stream has begun since play. A request does not wait for a processor that only listens, and may be over before that.
+// awaitStream waits until a stream has started since the last call to
+// startCase. In observability mode, a request does not wait for the server and
+// can finish before its stream starts.
 func (p *extProcServer) awaitStream() {
 	select {
 	case <-p.streamStarted:
-	case <-time.After(30 * time.Second): // the transcript is empty then, and the test fails
+	case <-time.After(30 * time.Second): // the empty transcript will fail the test
 	}
 }
 
-// transcript is what the processor was shown since play, when its streams have ended.
+// transcript waits for all streams to end and returns the messages received
+// since the last call to startCase.
 func (p *extProcServer) transcript() string {
 	p.openStreams.Wait()
 	p.mu.Lock()
@@ -53,7 +59,8 @@ func (p *extProcServer) transcript() string {
 	return strings.Join(p.received, "\n")
 }
 
-// Process implements the service.
+// Process implements the external processing service. It records each message
+// and responds as the current case specifies.
 func (p *extProcServer) Process(s servicev3.ExternalProcessor_ProcessServer) error {
 	p.openStreams.Add(1)
 	defer p.openStreams.Done()
@@ -67,11 +74,12 @@ func (p *extProcServer) Process(s servicev3.ExternalProcessor_ProcessServer) err
 	for {
 		q, err := s.Recv()
 		if err != nil {
-			return nil // the proxy has seen enough
+			return nil // the proxy has ended the stream
 		}
 		phase, text, end := describeRequest(q)
 		p.mu.Lock()
-		if last := len(p.received) - 1; last >= 0 && strings.HasPrefix(p.received[last], phase+" ") { // pieces are as long as they come
+		// Merge chunks, whose boundaries vary.
+		if last := len(p.received) - 1; last >= 0 && strings.HasPrefix(p.received[last], phase+" ") {
 			p.received[last] += text
 		} else {
 			p.received = append(p.received, phase+" "+text)
@@ -81,7 +89,7 @@ func (p *extProcServer) Process(s servicev3.ExternalProcessor_ProcessServer) err
 		a := continueResponse(phase)
 		switch scripted {
 		case nil:
-		case "nothing": // it listens
+		case "nothing": // observe without responding
 			continue
 		case "hang":
 			<-s.Context().Done()
@@ -90,9 +98,9 @@ func (p *extProcServer) Process(s servicev3.ExternalProcessor_ProcessServer) err
 			return nil
 		case "fail":
 			return status.Error(codes.Unavailable, "no such luck")
-		case "louder": // of a body in FULL_DUPLEX_STREAMED, piece by piece
+		case "louder": // uppercase each FULL_DUPLEX_STREAMED chunk
 			a = streamedBodyResponse(phase, bytes.ToUpper([]byte(bodyChunk(q))), end)
-		case "hold": // the same, all at once when all has come
+		case "hold": // uppercase the whole body when it is complete
 			if held = append(held, bodyChunk(q)...); !end {
 				continue
 			}
@@ -116,7 +124,8 @@ func bodyChunk(q *servicev3.ProcessingRequest) string {
 	return string(q.GetRequestBody().GetBody()) + string(q.GetResponseBody().GetBody())
 }
 
-// onwards lets a part pass as it is.
+// continueResponse returns a response that lets the given phase continue
+// unchanged.
 func continueResponse(phase string) *servicev3.ProcessingResponse {
 	a := &servicev3.ProcessingResponse{}
 	if err := sidebyside.ToProto(map[string]any{phase: map[string]any{}}, a); err != nil {
@@ -138,7 +147,8 @@ func streamedBodyResponse(phase string, b []byte, end bool) *servicev3.Processin
 	return &servicev3.ProcessingResponse{Response: &servicev3.ProcessingResponse_ResponseBody{ResponseBody: r}}
 }
 
-// describe is what the processor is shown, in one line.
+// describeRequest returns the phase of the processing request q, a one-line
+// summary of its contents, and whether it ends the stream.
 func describeRequest(q *servicev3.ProcessingRequest) (phase, text string, end bool) {
 	headers := func(h *corev3.HeaderMap) {
 		var lines []string

@@ -24,7 +24,8 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 	"sigs.k8s.io/yaml"
 
-	// The type that the configuration names, for the control plane's reading of it.
+	// This import registers a protobuf type that the control plane needs to
+	// parse the configuration.
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/grpc_json_transcoder/v3"
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
@@ -35,7 +36,8 @@ func TestMain(m *testing.M) { sidebyside.Main(m) }
 
 type object = map[string]any
 
-// shop is the service, and its descriptor as a set.
+// A shopService is the gRPC test service, together with its serialized
+// descriptor set.
 type shopService struct {
 	itemDescriptor protoreflect.MessageDescriptor
 	descriptorSet  []byte
@@ -74,7 +76,9 @@ func newShopService(t *testing.T) *shopService {
 	return s
 }
 
-// ServeHTTP is the service: it answers with what it got, in a field. The item "missing" is not there, and "late" fails after its answer.
+// ServeHTTP implements the service, which echoes the request in a field of the
+// response. The item ID "missing" yields NOT_FOUND, and "late" yields an error
+// after the response message.
 func (s *shopService) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, err := io.ReadAll(r.Body)
 	if err != nil {
@@ -131,7 +135,7 @@ func (s *shopService) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		_, _ = w.Write(append(binary.BigEndian.AppendUint32([]byte{0}, uint32(len(b))),
-			b...)) //nolint:gosec // it is short
+			b...)) // the message is short
 	}
 	w.Header().Set("Grpc-Status", map[bool]string{true: "13", false: "0"}[id == "late"])
 }
@@ -200,7 +204,9 @@ func sendRequest(t *testing.T, client *http.Client, method, path, body string) m
 	if err != nil {
 		t.Fatal(err)
 	}
-	r.Close = true // Envoy writes "[]" behind an answer of no length, where the next one would begin
+	// Envoy writes "[]" after a zero-length response, which would corrupt the
+	// next response on the connection.
+	r.Close = true
 	if body != "" {
 		r.Header.Set("Content-Type", "application/json")
 	}

@@ -1,3 +1,6 @@
-// Package grpcjson compares calls of gRPC services with JSON: the same requests through our waypoint and through a real Envoy, with the same transcoder and the same
-// service. What the client and the service get must be equal, save what testdata/differences.txt lists with a reason.
+// Package grpcjson compares gRPC-JSON transcoding in gowaypoint and a real
+// Envoy. It sends the same requests through both proxies, with the same
+// transcoder configuration and the same gRPC service. The messages that the
+// client and the service receive must be equal, except for the differences that
+// testdata/differences-*.txt lists with reasons.
 package grpcjson

@@ -15,7 +15,8 @@ import (
 	"testing"
 	"time"
 
-	// The types that the configuration names, for the control plane's reading of it.
+	// These imports register the protobuf types that the control plane needs to
+	// parse the configuration.
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/file/v3"
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
 
@@ -27,15 +28,21 @@ func TestMain(m *testing.M) { sidebyside.Main(m) }
 
 type object = map[string]any
 
-// filterCase is one of testdata/cases.yaml: a filter, which is disabled on all routes but its own, and requests for that. The service
-// has three routes: "forged" for a header that only tokens may fill, "admin" for requests whose token has that role, and "plain".
+// A filterCase is an entry of testdata/cases.yaml. It has a filter, which is
+// enabled only on the case's routes, and the requests to send to those routes.
+//
+// Each case has three routes. The route "forged" matches a header that only a
+// token's claims may set, "admin" matches tokens with that role, and "plain"
+// matches all other requests.
 type filterCase struct {
 	Name   string `json:"name"`
 	Filter object `json:"filter"`
-	// Route is the filter's configuration at its routes.
+	// Route is the filter's per-route configuration.
 	Route object `json:"route"`
-	// Requests are "METHOD /path | header: value | …", with ${NAME} for a token. Each is made over HTTP/1.1 and over HTTP/2, twice: the
-	// second time a token has been seen.
+	// Requests have the form "METHOD /path | header: value | ...", where
+	// ${NAME} is replaced with the named token. Each request is sent twice over
+	// HTTP/1.1 and twice over HTTP/2, to also cover tokens that the proxy has
+	// already seen.
 	Requests []string `json:"requests"`
 }
 
@@ -49,7 +56,8 @@ const jwtAuthnTypePrefix = "type.googleapis.com/envoy.extensions.filters.http.jw
 func filterName(i int) string { return fmt.Sprintf("jwt-%d", i) }
 func caseHost(i int) string   { return fmt.Sprintf("case-%d:8080", i) }
 
-// configure adds the cluster of the server of keys, a filter and a virtual host for each case, and a log.
+// configureCases adds the JWKS server's cluster and an access log to r, and a
+// filter and a virtual host for each case.
 func configureCases(r *testmesh.Resources, jwksAddr, log string, cases []filterCase) {
 	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("keys", jwksAddr, false),
 		sidebyside.StaticCluster("closed", "127.0.0.1:1", false))
@@ -64,7 +72,7 @@ func configureCases(r *testmesh.Resources, jwksAddr, log string, cases []filterC
 	}}}
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
 		return f.(object)["name"] == "envoy.filters.http.rbac"
-	}) // any method passes
+	}) // allow every method
 	rc := hcm["route_config"].(object)
 	pod := rc["virtual_hosts"].([]any)[0].(object)["routes"].([]any)[0].(object)["route"].(object)["cluster"]
 	var added, hosts []any
@@ -102,7 +110,9 @@ func configureCases(r *testmesh.Resources, jwksAddr, log string, cases []filterC
 	rc["virtual_hosts"] = hosts
 }
 
-// dull are headers that the proxies add whatever a token says; e2e/accesslog and e2e/tracing look at them.
+// ignoredHeaders lists the headers that are excluded from comparisons, because
+// they are added regardless of the token. e2e/parity/accesslog and
+// e2e/parity/tracing cover them.
 var ignoredHeaders = []string{"X-Request-Id", "X-Forwarded-Proto", "X-Envoy-Upstream-Service-Time", "Traceparent",
 	"Tracestate", "X-Envoy-Attempt-Count", "User-Agent", "Date",
 	"X-B3-Traceid", "X-B3-Spanid", "X-B3-Sampled", "X-Envoy-Expected-Rq-Timeout-Ms"}
@@ -110,7 +120,7 @@ var ignoredHeaders = []string{"X-Request-Id", "X-Forwarded-Proto", "X-Envoy-Upst
 func formatHeaders(h http.Header) string {
 	var lines []string
 	for _, k := range slices.Sorted(maps.Keys(h)) {
-		zeroLength := k == "Content-Length" && h.Get(k) == "0" // which Envoy does not say over HTTP/2
+		zeroLength := k == "Content-Length" && h.Get(k) == "0" // Envoy omits it in HTTP/2
 		if !zeroLength && !slices.Contains(ignoredHeaders, k) {
 			lines = append(lines, k+"="+strings.Join(h[k], "|"))
 		}
@@ -118,7 +128,8 @@ func formatHeaders(h http.Header) string {
 	return strings.Join(lines, ";")
 }
 
-// pod answers with the request that it got.
+// serveEcho is a pod application that responds with a description of each
+// request that it receives.
 func serveEcho(_ *sidebyside.Side, c *sidebyside.Conn) {
 	c.ServeHTTP1(func(r *http.Request) bool {
 		text := r.Method + " " + r.URL.RequestURI() + " " + formatHeaders(r.Header)
@@ -127,11 +138,12 @@ func serveEcho(_ *sidebyside.Side, c *sidebyside.Conn) {
 	})
 }
 
-// ask makes a request and returns what came of it, by what it is.
+// sendRequest sends a request in the format of [filterCase.Requests], tagged
+// with id, and returns the response's status, headers and body.
 func sendRequest(client *http.Client, host, request, id string) (map[string]string, error) {
 	parts := strings.Split(request, " | ")
 	method, path, _ := strings.Cut(parts[0], " ")
-	r, err := http.NewRequest(method, "http://"+host+path, nil) //nolint:noctx // the client has a timeout
+	r, err := http.NewRequest(method, "http://"+host+path, nil) // the client has a timeout
 	if err != nil {
 		return nil, err
 	}
@@ -154,11 +166,13 @@ func sendRequest(client *http.Client, host, request, id string) (map[string]stri
 	}, err
 }
 
-// logged adds what the log says of each request. Envoy writes it every ten seconds.
+// addLoggedValues adds each request's details, flags and metadata from the
+// access log at path to outcomes. It waits for the log to be complete, because
+// Envoy flushes it only every ten seconds.
 func addLoggedValues(t *testing.T, path string, outcomes map[string]sidebyside.Outcome) {
 	t.Helper()
 	for end := time.Now().Add(time.Minute); ; time.Sleep(100 * time.Millisecond) {
-		text, err := os.ReadFile(path) //nolint:gosec // of the test
+		text, err := os.ReadFile(path) // the path is chosen by the test
 		if err != nil && !os.IsNotExist(err) {
 			t.Fatal(err)
 		}
@@ -207,7 +221,7 @@ func TestSameAsEnvoy(t *testing.T) {
 				}
 			}
 			l := s.Listen()
-			go func() { _ = http.Serve(l, servers[s.Name]) }() //nolint:gosec // ends with the listener
+			go func() { _ = http.Serve(l, servers[s.Name]) }() // returns when the listener closes
 			configureCases(r, l.Addr().String(), logOf(s), f.Cases)
 		},
 	})

@@ -1,4 +1,6 @@
-// Package jwt compares the verification of tokens: the same requests through our waypoint and through a real Envoy, with the same filters,
-// tokens and servers of keys. What the client, the backend and the log get must be equal, save what testdata/differences.txt lists with
-// a reason.
+// Package jwt compares JWT authentication in gowaypoint and a real Envoy. It
+// sends the same requests through both proxies, with the same filters, tokens
+// and JWKS endpoints. The access logs, and the messages that the client and the
+// backend receive, must be equal, except for the differences that
+// testdata/differences.txt lists with reasons.
 package jwt

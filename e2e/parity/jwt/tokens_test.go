@@ -21,21 +21,26 @@ import (
 	"github.com/go-jose/go-jose/v4"
 )
 
-// token is how testdata/cases.yaml describes one.
+// A tokenSpec describes a token in testdata/cases.yaml.
 type tokenSpec struct {
-	// Alg names the key, too. Claims are the payload, whatever it is; Header are further parameters.
+	// Alg is the signing algorithm and also the key ID. Claims is the raw
+	// payload, which need not be valid. Header holds additional header
+	// parameters.
 	Alg    string            `json:"alg"`
 	Claims string            `json:"claims"`
 	Header map[string]string `json:"header"`
-	// Secret: it is signed with HS256, and the public keys are the secret.
+	// PublicKeyAsSecret signs the token with HS256, using the public JWKS as
+	// the secret.
 	PublicKeyAsSecret bool `json:"secret"`
-	// Says is the algorithm in the header of a token that is signed with ES256.
+	// DeclaredAlg, if set, is the algorithm to put in the header of a token
+	// that is actually signed with ES256.
 	DeclaredAlg string `json:"says"`
-	// Sections are encoded and joined in place of all that: there is no good signature.
+	// Sections, if set, are encoded and joined to form the token, and the other
+	// fields are ignored. Such a token has no valid signature.
 	Sections []string `json:"sections"`
 }
 
-// issuer has a private key for each algorithm.
+// A tokenIssuer maps each signing algorithm to a private key.
 type tokenIssuer map[string]any
 
 func newIssuer(t *testing.T) tokenIssuer {
@@ -56,7 +61,8 @@ func newIssuer(t *testing.T) tokenIssuer {
 	}
 }
 
-// keys is a JWKS; a name with a minus is that of a key that doesn't say what it is for.
+// jwks returns a JWKS with the keys for the space-separated algorithms in
+// names. A name that ends in "-" yields a key without "kid" and "alg".
 func (i tokenIssuer) jwks(t *testing.T, names string) string {
 	t.Helper()
 	var set jose.JSONWebKeySet
@@ -113,7 +119,8 @@ func (i tokenIssuer) issue(t *testing.T, k tokenSpec) string {
 	return text
 }
 
-// mislabelled makes a token whose header names another algorithm than that of its signature.
+// issueMislabeled returns a token whose header declares a different algorithm
+// than the one used to sign it.
 func (i tokenIssuer) issueMislabeled(t *testing.T, k tokenSpec) string {
 	t.Helper()
 	encode := base64.RawURLEncoding.EncodeToString
@@ -131,7 +138,8 @@ func (i tokenIssuer) issueMislabeled(t *testing.T, k tokenSpec) string {
 
 var placeholderPattern = regexp.MustCompile(`\$\{[^}]+\}`)
 
-// fill replaces ${NAME} by a token, and ${keys ALG…} by a JWKS.
+// expand replaces each ${NAME} in text with the named token, and each ${keys
+// ALG...} with a JWKS.
 func (i tokenIssuer) expand(t *testing.T, text string, tokens map[string]string) string {
 	return placeholderPattern.ReplaceAllStringFunc(text, func(s string) string {
 		s = s[2 : len(s)-1]
@@ -145,7 +153,7 @@ func (i tokenIssuer) expand(t *testing.T, text string, tokens map[string]string)
 	})
 }
 
-// fillAll is fill for all texts below v.
+// expandAll applies [tokenIssuer.expand] to every string nested in v.
 func (i tokenIssuer) expandAll(t *testing.T, v any) any {
 	switch v := v.(type) {
 	case string:
@@ -162,15 +170,16 @@ func (i tokenIssuer) expandAll(t *testing.T, v any) any {
 	return v
 }
 
-// keyServer answers by the path's first part.
+// A jwksServer is a JWKS endpoint. The first segment of the request path
+// selects its response.
 type jwksServer struct {
 	validJWKS     string
 	mu            sync.Mutex
-	firstRequests map[string]string // the heads of the first questions, by path
+	firstRequests map[string]string // summary of the first request for each path
 }
 
 func (s *jwksServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	r.Header.Del("X-Forwarded-For") // Envoy's own address
+	r.Header.Del("X-Forwarded-For") // contains Envoy's address
 	r.Header.Del("X-Envoy-Internal")
 	s.mu.Lock()
 	if s.firstRequests[r.URL.Path] == "" {

@@ -11,7 +11,8 @@ import (
 	"strings"
 	"testing"
 
-	// The type that the configuration names, for the control plane's reading of it.
+	// This import registers a protobuf type that the control plane needs to
+	// parse the configuration.
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/lua/v3"
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
@@ -22,7 +23,8 @@ func TestMain(m *testing.M) { sidebyside.Main(m) }
 
 type object = map[string]any
 
-// scriptCase is an entry of testdata/scripts.yaml. Its default request is GET /.
+// A scriptCase is an entry of testdata/scripts.yaml. Its default request is GET
+// /.
 type scriptCase struct {
 	Name     string   `json:"name"`
 	Script   string   `json:"script"`
@@ -31,14 +33,15 @@ type scriptCase struct {
 
 func caseHost(i int) string { return fmt.Sprintf("case-%d.example:8080", i) }
 
-// configure adds a Lua filter, and a virtual host with a script of its own for each case.
+// configureCases adds a Lua filter to r, and a virtual host with the case's
+// script for each case.
 func configureCases(r *testmesh.Resources, service string, cases []scriptCase) {
 	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("service", service, false),
 		sidebyside.StaticCluster("closed", "127.0.0.1:1", false))
 	hcm := sidebyside.ConnectionManager(r)
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
 		return f.(object)["name"] == "envoy.filters.http.rbac"
-	}) // any method passes
+	}) // allow every method
 	rc := hcm["route_config"].(object)
 	pod := rc["virtual_hosts"].([]any)[0].(object)["routes"].([]any)[0].(object)["route"].(object)["cluster"]
 	const lua = "type.googleapis.com/envoy.extensions.filters.http.lua.v3.Lua"
@@ -64,7 +67,7 @@ func configureCases(r *testmesh.Resources, service string, cases []scriptCase) {
 	rc["virtual_hosts"] = hosts
 }
 
-// service is the server that scripts call.
+// serveCallout is the handler for the HTTP calls that scripts make.
 func serveCallout(w http.ResponseWriter, r *http.Request) {
 	switch r.URL.Path {
 	case "/deny":
@@ -82,7 +85,8 @@ func serveCallout(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// language returns a case for each expression in the filter's language.txt.
+// languageCases returns a case for each expression in the Lua filter's
+// testdata/language.txt.
 func languageCases(t *testing.T) (cases []scriptCase) {
 	t.Helper()
 	read := func(name string) string {
@@ -111,7 +115,8 @@ func TestSameAsEnvoy(t *testing.T) {
 		Serve: sidebyside.Echo,
 		Edit: func(s *sidebyside.Side, r *testmesh.Resources) {
 			l := s.Listen()
-			go func() { _ = http.Serve(l, http.HandlerFunc(serveCallout)) }() //nolint:gosec // ends with the listener
+			// Returns when the listener closes.
+			go func() { _ = http.Serve(l, http.HandlerFunc(serveCallout)) }()
 			configureCases(r, l.Addr().String(), cases)
 		},
 	})

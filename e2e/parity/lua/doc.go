@@ -1,4 +1,5 @@
 // Package lua sends the same requests through gowaypoint and a real Envoy, with
-// the scripts in testdata/scripts.yaml. The responses, the upstream requests and
-// the scripts' logs must be equal, except as testdata/differences.txt lists.
+// the scripts in testdata/scripts.yaml. The responses and the upstream requests
+// must be equal, except for the differences that testdata/differences.txt lists
+// with reasons.
 package lua

@@ -18,7 +18,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/encoding/protojson"
 
-	// The types that the configuration names, for the control plane's reading of it.
+	// These imports register the protobuf types that the control plane needs to
+	// parse the configuration.
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/local_ratelimit/v3"
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ratelimit/v3"
 	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
@@ -31,30 +32,35 @@ func TestMain(m *testing.M) { sidebyside.Main(m) }
 
 type object = map[string]any
 
-// limitCase is one of testdata/cases.yaml: a route, and requests for it.
+// A limitCase is an entry of testdata/cases.yaml. It has a route and the
+// requests to send to it.
 type limitCase struct {
 	Name string `json:"name"`
-	// Route is merged into the route's action, Host into its virtual host.
+	// Route is merged into the route's action, and Host into its virtual host.
 	Route, Host object
-	// Local and Global are the configuration of the two filters at the route.
+	// Local and Global are the per-route configurations of the local and global
+	// rate limit filters.
 	Local, Global object
-	// Requests are paths behind the case's own, or headers and a path: "x-user=joe /a?b".
+	// Each request is a path on the case's host, optionally preceded by
+	// headers, as in "x-user=joe /a?b".
 	Requests []string `json:"requests"`
 }
 
-// file is testdata/cases.yaml.
+// A caseFile is the contents of testdata/cases.yaml.
 type caseFile struct {
-	// Answers are what the service says, by domain.
+	// Responses holds the rate limit service's response for each domain.
 	Responses map[string]object `json:"answers"`
 	Cases     []limitCase       `json:"cases"`
 }
 
-// service is the rate limit service of one side.
+// A rateLimitServer is the rate limit service of one side.
 type rateLimitServer struct {
 	servicev3.UnimplementedRateLimitServiceServer
 	responses map[string]object
 	mu        sync.Mutex
-	received  map[string]string // by the request's id, which is the last descriptor's last entry
+	// received is keyed by request ID, which is the last entry of the last
+	// descriptor.
+	received map[string]string
 }
 
 func (s *rateLimitServer) ShouldRateLimit(
@@ -68,7 +74,8 @@ func (s *rateLimitServer) ShouldRateLimit(
 		return nil, err
 	}
 	s.mu.Lock()
-	s.received[id] = strings.Join(strings.Fields(strings.ReplaceAll(string(text), id, "ID")), "") // protojson puts spaces at random
+	// Protojson inserts random spaces.
+	s.received[id] = strings.Join(strings.Fields(strings.ReplaceAll(string(text), id, "ID")), "")
 	s.mu.Unlock()
 	response, ok := s.responses[q.GetDomain()]
 	if !ok {
@@ -78,7 +85,8 @@ func (s *rateLimitServer) ShouldRateLimit(
 	return a, sidebyside.ToProto(response, a)
 }
 
-// questions are those so far.
+// receivedRequests returns the requests that the service has received so far,
+// keyed by request ID.
 func (s *rateLimitServer) receivedRequests() map[string]string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -89,11 +97,13 @@ const (
 	localFilter, globalFilter = "envoy.filters.http.local_ratelimit", "envoy.filters.http.ratelimit"
 	localType, globalType     = "type.googleapis.com/envoy.extensions.filters.http.local_ratelimit.v3.LocalRateLimit",
 		"type.googleapis.com/envoy.extensions.filters.http.ratelimit.v3.RateLimit"
-	// idHeader tells the questions to the service apart; each case has a limit that ends with it.
+	// idHeader carries the ID that identifies a request to the rate limit
+	// service. Each case has a limit whose last action reads this header.
 	idHeader = "x-id"
 )
 
-// configure adds the filters, and a virtual host with a route for each case.
+// configureCases adds the two rate limit filters to r, and a virtual host with
+// one route for each case.
 func configureCases(r *testmesh.Resources, service string, cases []limitCase) {
 	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("limits", service, true))
 	hcm := sidebyside.ConnectionManager(r)
@@ -139,7 +149,8 @@ func merge(a, b object) object { maps.Copy(a, b); return a }
 
 func caseHost(i int) string { return fmt.Sprintf("case-%d:8080", i) }
 
-// pod answers with the headers that came beside those of the client's own.
+// serveAddedHeaders is a pod application that responds with the request headers
+// that the rate limit filters added.
 func serveAddedHeaders(_ *sidebyside.Side, c *sidebyside.Conn) {
 	c.ServeHTTP1(func(r *http.Request) bool {
 		body := ""
@@ -153,16 +164,17 @@ func serveAddedHeaders(_ *sidebyside.Side, c *sidebyside.Conn) {
 	})
 }
 
-// looked are the headers of answers that are compared.
+// comparedHeaders lists the response headers that are compared.
 var comparedHeaders = []string{"X-Ratelimit-Limit", "X-Ratelimit-Remaining", "X-Ratelimit-Reset", "X-Envoy-Ratelimited",
 	"Retry-After", "Content-Type",
 	"Grpc-Status", "Grpc-Message", "X-Added", "X-Service"}
 
-// outcome is what came of one request, by what it is.
+// sendRequest sends a request in the format of [limitCase.Requests], tagged
+// with id, and returns the response's status, body and [comparedHeaders].
 func sendRequest(client *http.Client, host, request, id string) (map[string]string, error) {
 	words := strings.Fields(request)
 	req, err := http.NewRequest(http.MethodGet, "http://"+host+words[len(words)-1],
-		nil) //nolint:noctx // the client has a timeout
+		nil) // the client has a timeout
 	if err != nil {
 		return nil, err
 	}
@@ -198,12 +210,12 @@ func TestSameAsEnvoy(t *testing.T) {
 			servicev3.RegisterRateLimitServiceServer(server, services[s.Name])
 			l := s.Listen()
 			t.Cleanup(server.Stop)
-			go func() { _ = server.Serve(l) }() // ends with Stop
+			go func() { _ = server.Serve(l) }() // returns when Stop is called
 			configureCases(r, l.Addr().String(), f.Cases)
 		},
 	})
 	got := map[*sidebyside.Side][]sidebyside.Outcome{}
-	lab.Each(func(s *sidebyside.Side) { // one after the other: limits depend on what came before
+	lab.Each(func(s *sidebyside.Side) { // sequential, because limits are stateful
 		client := s.Client().HTTP(sidebyside.Authority, false)
 		for i, c := range f.Cases {
 			for k, request := range c.Requests {
@@ -217,7 +229,8 @@ func TestSameAsEnvoy(t *testing.T) {
 			}
 		}
 	})
-	// What is counted when a request is over is counted a little later.
+	// Limits with apply_on_stream_done reach the service shortly after the
+	// request finishes.
 	envoyRequests, waypointRequests := services["Envoy"].receivedRequests(), services["ours"].receivedRequests()
 	for range 500 {
 		if len(envoyRequests) == len(waypointRequests) {

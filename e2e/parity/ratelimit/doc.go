@@ -1,4 +1,6 @@
-// Package ratelimit compares rate limits: the same requests through our waypoint and through a real Envoy, with the same local limits and
-// the same rate limit service. What that service is asked, and what the client and the backend get, must be equal, save what
-// testdata/differences.txt lists with a reason.
+// Package ratelimit compares rate limiting in gowaypoint and a real Envoy. It
+// sends the same requests through both proxies, with the same local limits and
+// the same rate limit service. The messages that the service, the client and
+// the backend receive must be equal, except for the differences that
+// testdata/differences.txt lists with reasons.
 package ratelimit

@@ -11,7 +11,8 @@ import (
 	"strings"
 	"testing"
 
-	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3" // for the control plane's reading of it
+	// The control plane needs this type.
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3"
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
@@ -21,14 +22,17 @@ func TestMain(m *testing.M) { sidebyside.Main(m) }
 
 type object = map[string]any
 
-// setting is one of testdata/cases.yaml: a connection manager.
+// A routingScenario is an entry of testdata/cases.yaml. It configures one HTTP
+// connection manager and lists the cases to run against it.
 type routingScenario struct {
 	Name string `json:"name"`
-	// Manager and Routes are fields of the connection manager, and of its route configuration.
+	// Manager and Routes hold fields to set on the connection manager and on
+	// its route configuration.
 	Manager, Routes object
-	// Deny are paths that policy denies.
+	// Deny lists the paths that an authorization policy denies.
 	Deny []string `json:"deny"`
-	// Cases have a route's match each, and requests "header=value … /path"; in a value "_" stands for a space.
+	// Each case has a route match and requests of the form "header=value ...
+	// /path". An underscore in a header value represents a space.
 	Cases []struct {
 		Name     string   `json:"name"`
 		Match    object   `json:"match"`
@@ -76,13 +80,14 @@ func (s *routingScenario) configure(r *testmesh.Resources) {
 		}}}))
 }
 
-// seen are the headers that are compared at the backend.
+// comparedHeaders lists the request headers that are compared at the backend.
 var comparedHeaders = []string{
 	"X-Route", "X-Client", "X-Forwarded-For", "X-Forwarded-Proto", "X-Envoy-External-Address", "X-Envoy-Original-Path",
 	"X-Envoy-Internal",
 }
 
-// pod answers with what it got.
+// serveEcho is a pod application that responds with each request's path and
+// [comparedHeaders].
 func serveEcho(_ *sidebyside.Side, c *sidebyside.Conn) {
 	c.ServeHTTP1(func(r *http.Request) bool {
 		text := r.URL.RequestURI()
@@ -99,7 +104,7 @@ func serveEcho(_ *sidebyside.Side, c *sidebyside.Conn) {
 
 func sendRequest(client *http.Client, host, request string) (map[string]string, error) {
 	words := strings.Fields(request)
-	req, err := http.NewRequest(http.MethodGet, "http://"+host, nil) //nolint:noctx // the client has a timeout
+	req, err := http.NewRequest(http.MethodGet, "http://"+host, nil) // the client has a timeout
 	if err != nil {
 		return nil, err
 	}

@@ -1,4 +1,6 @@
-// Package routing compares which route a request takes, and whose request it is, through our waypoint and a real Envoy: headers on several
-// lines, paths with parameters, and clients that x-forwarded-for names. What the backend gets must be equal, save what
-// testdata/differences.txt lists with a reason.
+// Package routing compares route selection and client address detection in
+// gowaypoint and a real Envoy. It covers repeated headers, paths with
+// parameters and x-forwarded-for. The requests that the backend receives must
+// be equal, except for the differences that testdata/*-differences.txt lists
+// with reasons.
 package routing

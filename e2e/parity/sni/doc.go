@@ -1,3 +1,5 @@
-// Package opening compares what our waypoint and a real Envoy make of a client's first bytes in a tunnel: policies by connection.sni are asked about
-// the same TLS hellos, whole, in pieces, odd and broken. Where the two differ, the case says why.
+// Package sni compares how gowaypoint and a real Envoy inspect a client's first
+// bytes in a tunnel. It evaluates connection.sni policies against the same TLS
+// ClientHello messages, including fragmented, unusual and malformed ones. Each
+// test case records whether the two proxies differ.
 package sni

@@ -17,7 +17,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 
-	// The type that the configuration names, for the control plane's reading of it.
+	// This import registers a protobuf type that the control plane needs to
+	// parse the configuration.
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/listener/tls_inspector/v3"
 )
 
@@ -25,7 +26,8 @@ type object = map[string]any
 
 func TestMain(m *testing.M) { sidebyside.Main(m) }
 
-// heard is a connection without a server, which keeps what a client says.
+// A recordingConn is a net.Conn without a peer. It records the bytes that are
+// written to it.
 type recordingConn struct {
 	net.Conn
 	written strings.Builder
@@ -36,31 +38,33 @@ func (h *recordingConn) Read([]byte) (int, error)         { return 0, io.EOF }
 func (h *recordingConn) SetWriteDeadline(time.Time) error { return nil }
 func (h *recordingConn) Close() error                     { return nil }
 
-// hello is what Go's client says first, with a post-quantum key share.
+// clientHello returns the ClientHello that Go's TLS client sends for the server
+// name. It includes a post-quantum key share.
 func clientHello(name string) string {
 	h := &recordingConn{}
 	_ = tls.Client(h, &tls.Config{
 		ServerName: name, InsecureSkipVerify: true, MinVersion: tls.VersionTLS12,
-	}).Handshake() //nolint:gosec // it ends for want of an answer
+	}).Handshake() // fails because there is no server
 	return h.written.String()
 }
 
-// cut puts a hello into records of n bytes.
+// splitRecords splits a ClientHello into TLS records of n bytes each.
 func splitRecords(hello string, n int) string {
 	var out []byte
 	for part := range slices.Chunk([]byte(hello[5:]), n) {
 		out = append(binary.BigEndian.AppendUint16(append(out, 22, 3, 1), uint16(len(part))),
-			part...) //nolint:gosec // short
+			part...) // the record is short
 	}
 	return string(out)
 }
 
-// Each case is asked about with a DENY of app.example and with an ALLOW of it.
+// sniCases lists the test cases. Each runs against a DENY policy and an ALLOW
+// policy for app.example.
 var sniCases = []struct {
 	title, firstBytes string
-	deny, allow       string // what comes of it through Envoy: "passes" or "closed"
-	stricter          bool   // ours closes it with the DENY, too
-	loggedName        string // the name, in both logs
+	deny, allow       string // result with Envoy, "passes" or "closed"
+	stricter          bool   // gowaypoint also closes it under DENY
+	loggedName        string // the server name that both proxies log
 }{
 	{"the name", clientHello("app.example"), "closed", "passes", false, "app.example"},
 	{"in capitals", clientHello("APP.example"), "closed", "passes", false, "app.example"},
@@ -90,8 +94,10 @@ func TestSNIPoliciesMatchEnvoy(t *testing.T) {
 				Edit: func(s *sidebyside.Side, r *testmesh.Resources) { configureSNIPolicy(s, r, action) },
 				Serve: func(_ *sidebyside.Side, c *sidebyside.Conn) {
 					if _, err := c.ReadByte(); err == nil {
-						_, _ = io.WriteString(c, "heard") // the client sees it fail
-						_, _ = io.Copy(io.Discard, c)     // a pod that leaves with bytes unread resets the tunnel, and its answer may be lost
+						_, _ = io.WriteString(c, "heard") // the client detects a failure
+						// Returning with unread data would reset the tunnel,
+						// and the response could be lost.
+						_, _ = io.Copy(io.Discard, c)
 					}
 				}})
 			for _, c := range sniCases {
@@ -111,14 +117,14 @@ func TestSNIPoliciesMatchEnvoy(t *testing.T) {
 			}
 			lab.Each(func(s *sidebyside.Side) {
 				if s == lab.Envoy {
-					s.Stop() // it writes every ten seconds, and at its end
+					s.Stop() // Envoy flushes every 10 s and on exit
 				}
 				var want []string
 				for _, c := range sniCases {
 					want = append(want, c.loggedName)
 				}
 				var b []byte
-				for range 100 { // ours writes every second
+				for range 100 { // gowaypoint flushes every second
 					var err error
 					if b, err = os.ReadFile(filepath.Join(s.Dir, "log")); err == nil &&
 						strings.Count(string(b), "\n") >= len(want) {
@@ -134,11 +140,12 @@ func TestSNIPoliciesMatchEnvoy(t *testing.T) {
 	}
 }
 
-// ask opens a tunnel, says something in two pieces, and tells whether the pod heard it.
+// sendFirstBytes opens a tunnel and sends firstBytes in two writes. It returns
+// "passes" if the pod responded, and "closed" otherwise.
 func sendFirstBytes(t *testing.T, s *sidebyside.Side, firstBytes string) string {
 	t.Helper()
 	c, err := s.Client().Tunnel(sidebyside.Authority)
-	if err != nil { // reset so soon after the 200 that it was not seen
+	if err != nil { // the reset arrived before the 200 was seen
 		return "closed"
 	}
 	defer func() { _ = c.Close() }()
@@ -146,7 +153,7 @@ func sendFirstBytes(t *testing.T, s *sidebyside.Side, firstBytes string) string 
 		if _, err := io.WriteString(c, part); err != nil {
 			break
 		}
-		time.Sleep(10 * time.Millisecond) // so that they are two reads
+		time.Sleep(10 * time.Millisecond) // make the proxy read twice
 	}
 	b := make([]byte, 5)
 	if _, err := io.ReadFull(c, b); err != nil {
@@ -155,7 +162,8 @@ func sendFirstBytes(t *testing.T, s *sidebyside.Side, firstBytes string) string 
 	return "passes"
 }
 
-// configure adds what istiod sends for a TLS port with a policy by connection.sni, and a log.
+// configureSNIPolicy adds to r the configuration that istiod sends for a TLS
+// port with a connection.sni policy, and an access log.
 func configureSNIPolicy(s *sidebyside.Side, r *testmesh.Resources, action string) {
 	r.EachObject(func(o map[string]any) {
 		switch {

@@ -13,7 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
 )
 
-// serve is the backend, which speaks what the client speaks. The path says what it answers.
+// serveBackend runs the backend on a tunnel, using the HTTP version that the
+// proxy sends. The request's path selects the response.
 func (s *recorder) serveBackend(c *sidebyside.Conn) {
 	if first, err := c.Peek(3); err == nil && string(first) == "PRI" {
 		(&http2.Server{}).ServeConn(c.Socket(), &http2.ServeConnOpts{Handler: s})
@@ -36,7 +37,8 @@ func (s *recorder) serveBackend(c *sidebyside.Conn) {
 	})
 }
 
-// ServeHTTP is the same in HTTP/2, where the status of gRPC comes in trailers.
+// ServeHTTP is the backend's HTTP/2 handler. Unlike the HTTP/1.1 backend, it
+// sends the gRPC status in trailers.
 func (s *recorder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.recordRequest(r)
 	if code, ok := strings.CutPrefix(r.URL.Path, "/grpc/"); ok {
@@ -52,5 +54,5 @@ func (s *recorder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Path == "/hang-up" {
 		panic(http.ErrAbortHandler)
 	}
-	_, _ = io.WriteString(w, "ok") // who has gone needs none
+	_, _ = io.WriteString(w, "ok") // the client may have disconnected
 }

@@ -26,19 +26,22 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
 )
 
-var _ = gzip.Name // its import lets the collector read what is compressed
+var _ = gzip.Name // registers gzip for the gRPC collector
 
-// connected is an event of the requests for which a connection was made: which these are is chance.
+// connectEvent is the name of the span event for a request that opened a new
+// connection. It is ignored, because it is unpredictable which requests do so.
 const connectEvent = "connect"
 
-// span is what a collector was told, in whatever protocol. Its facts are what the two sides must agree on.
+// A span is a protocol-independent form of a span that a collector received.
+// The two sides must agree on its properties and tags.
 type span struct {
 	traceID, id, parentID string
 	properties            map[string]string // name, kind, status, service, resource attributes
 	tags                  map[string]string
 }
 
-// collect starts the three collectors of a side, and says where they are by the cluster's name.
+// startCollectors starts a side's Zipkin, OTLP/HTTP and OTLP/gRPC collectors.
+// It returns their addresses, keyed by cluster name.
 func startCollectors(t *testing.T, s *sidebyside.Side, rec *recorder) map[string]net.Addr {
 	t.Helper()
 	web, rpc := s.Listen(), s.Listen()
@@ -70,7 +73,7 @@ func startCollectors(t *testing.T, s *sidebyside.Side, rec *recorder) map[string
 	mux.HandleFunc("/authz/", func(_ http.ResponseWriter, r *http.Request) {
 		rec.recordCheck(r.Header.Get(caseHeader), r.Header)
 	})
-	server := &http.Server{Handler: mux} //nolint:gosec // of this test, on loopback
+	server := &http.Server{Handler: mux} // a test server needs no timeouts
 	go func() { _ = server.Serve(web) }()
 	g := grpc.NewServer()
 	coltracepb.RegisterTraceServiceServer(g, &traceService{recorder: rec})
@@ -95,7 +98,8 @@ func (s *traceService) Export(
 	return &coltracepb.ExportTraceServiceResponse{}, nil
 }
 
-// authorization allows all that it is asked about.
+// An authzServer is an ext_authz service that records the metadata of each
+// check request and allows the request.
 type authzServer struct {
 	authv3.UnimplementedAuthorizationServer
 	recorder *recorder
@@ -107,7 +111,9 @@ func (a *authzServer) Check(ctx context.Context, r *authv3.CheckRequest) (*authv
 	return &authv3.CheckResponse{Status: &rpcstatus.Status{}}, nil
 }
 
-// zipkinSpan is Zipkin's JSON, version 2, read by its documentation alone (https://zipkin.io/zipkin-api/#/default/post_spans).
+// A zipkinSpan is a span in Zipkin's v2 JSON format. It is based only on the
+// specification (https://zipkin.io/zipkin-api/#/default/post_spans), not on the
+// proxy's encoder.
 type zipkinSpan struct {
 	TraceID, ID, ParentID, Name, Kind string
 	Timestamp, Duration               int64
@@ -124,7 +130,8 @@ func (z *zipkinSpan) toSpan() *span {
 		"has times": fmt.Sprint(z.Timestamp > 0 && z.Duration > 0),
 	}
 	for _, a := range z.Annotations {
-		if name, _, _ := strings.Cut(a.Value, " "); name != connectEvent { // ours have a duration behind it
+		// gowaypoint appends a duration to the name.
+		if name, _, _ := strings.Cut(a.Value, " "); name != connectEvent {
 			f["annotation "+name] = "yes"
 		}
 	}
@@ -169,7 +176,8 @@ func spanFromOTLP(s *tracepb.Span) *span {
 	return n
 }
 
-// text is a value, with its type where that is none of text.
+// formatAnyValue returns v as a string. The result includes the type unless v
+// is a string.
 func formatAnyValue(v *commonpb.AnyValue) string {
 	if s, ok := v.GetValue().(*commonpb.AnyValue_StringValue); ok {
 		return s.StringValue

@@ -24,7 +24,7 @@ import (
 var printDifferences = flag.Bool("differences", false,
 	"print every difference, in the form of testdata/differences.txt, rather than fail")
 
-// request is one of testdata/requests.txt.
+// A requestCase is an entry of testdata/requests.txt.
 type requestCase struct {
 	name, method, path string
 	headers            [][2]string
@@ -34,7 +34,7 @@ func readRequests(t *testing.T) []requestCase {
 	t.Helper()
 	f, err := os.Open("testdata/requests.txt")
 	testutil.NoError(t, err)
-	defer func() { _ = f.Close() }() // read only
+	defer func() { _ = f.Close() }() // read-only
 	var all []requestCase
 	for lines := bufio.NewScanner(f); lines.Scan(); {
 		line := lines.Text()
@@ -58,7 +58,9 @@ func readRequests(t *testing.T) []requestCase {
 	return all
 }
 
-// Every request under every config: the backend gets the same headers, and the collector the same spans.
+// TestTracesMatchEnvoy sends every request with every tracing configuration. It
+// verifies that the backend receives the same headers, and the collector the
+// same spans, from both proxies.
 func TestTracesMatchEnvoy(t *testing.T) {
 	configs, requests := readConfigs(t), readRequests(t)
 	lab, all := startLab(t, configs)
@@ -66,7 +68,7 @@ func TestTracesMatchEnvoy(t *testing.T) {
 	lab.EachParallel(func(s *sidebyside.Side) { sendAllRequests(t, s, configs, requests, responses[s]) })
 	var known *sidebyside.Differences
 	var found [][4]string
-	for end := time.Now().Add(10 * time.Second); ; { // a proxy that is held up sends its last spans after a pause
+	for end := time.Now().Add(10 * time.Second); ; { // a delayed proxy may send its last spans late
 		awaitSpansSettled(all)
 		known = sidebyside.ReadDifferences(t, "testdata/differences.txt")
 		found = unexpectedDifferences(lab, all, responses, configs, requests, known)
@@ -87,7 +89,9 @@ func TestTracesMatchEnvoy(t *testing.T) {
 	}
 }
 
-// differences are those that are not known: the request, what differs, Envoy's value and ours.
+// unexpectedDifferences returns the differences that known does not list. Each
+// consists of the request name, the key that differs, Envoy's value and
+// gowaypoint's value.
 func unexpectedDifferences(lab *sidebyside.Lab, all map[*sidebyside.Side]*recorder,
 	responses map[*sidebyside.Side]map[string]http.Header, configs []tracingConfig, requests []requestCase,
 	known *sidebyside.Differences,
@@ -100,7 +104,9 @@ func unexpectedDifferences(lab *sidebyside.Lab, all map[*sidebyside.Side]*record
 			name := c.name + "/" + r.name
 			envoyValues := observedValues(lab.Envoy, all[lab.Envoy], name, &r, responses[lab.Envoy][name])
 			waypointValues := observedValues(lab.Waypoint, all[lab.Waypoint], name, &r, responses[lab.Waypoint][name])
-			onlyIn := func(v, other map[string]string, key string) bool { // of a span that the other side has not made: its number tells
+			// A span that only one side created is already reported by the span
+			// count.
+			onlyIn := func(v, other map[string]string, key string) bool {
 				span := regexp.MustCompile(`^span (\d+ )?`).FindString(key)
 				return span != "" && other[span+"kind"] == "" && v[span+"kind"] != ""
 			}
@@ -118,15 +124,20 @@ func unexpectedDifferences(lab *sidebyside.Lab, all map[*sidebyside.Side]*record
 	return found
 }
 
-// someAtRandom tells whether the config has a few requests in a thousand sampled.
+// hasLowRandomSampling reports whether c randomly samples less than 1% of
+// requests.
 func hasLowRandomSampling(c tracingConfig) bool { return strings.Contains(c.name, "-random-0.") }
 
-// byChance tells whether each side throws dice of its own: the request id decides, and here the proxy makes it.
+// isSampledRandomly reports whether the sampling decision for r under c is
+// unpredictable. The decision depends on the request ID, which each proxy
+// generates itself in this case.
 func isSampledRandomly(c tracingConfig, r requestCase) bool {
 	return hasLowRandomSampling(c) && slices.Contains(r.headers, [2]string{"x-request-id", ""})
 }
 
-// send sends all requests to a side, those of a config on one connection.
+// sendAllRequests sends every request with every configuration to the side s,
+// using one connection per configuration. It stores the response headers in
+// responses.
 func sendAllRequests(
 	t *testing.T, s *sidebyside.Side, configs []tracingConfig, requests []requestCase, responses map[string]http.Header,
 ) {
@@ -144,9 +155,10 @@ func sendAllRequests(
 			}
 			name := cfg.name + "/" + r.name
 			req.Header.Set(caseHeader, name)
-			req.Header.Set("User-Agent", "") // none
+			req.Header.Set("User-Agent", "") // omits the header
 			if hasLowRandomSampling(cfg) {
-				req.Header.Set("X-Request-Id", "0000ffff-1111-4222-8333-444455556666") // 5535 of 10,000, rather than chance
+				// Fixes the sampling value at 5535 of 10,000.
+				req.Header.Set("X-Request-Id", "0000ffff-1111-4222-8333-444455556666")
 			}
 			overridden := map[string]bool{}
 			for _, h := range r.headers {
@@ -161,7 +173,7 @@ func sendAllRequests(
 				t.Errorf("%s: %s: %v", s.Name, name, err)
 				continue
 			}
-			_, _ = io.Copy(io.Discard, resp.Body) // the status counts
+			_, _ = io.Copy(io.Discard, resp.Body) // only the status and headers matter
 			_ = resp.Body.Close()
 			resp.Header.Set(":status", resp.Status)
 			responses[name] = resp.Header
@@ -169,7 +181,9 @@ func sendAllRequests(
 	}
 }
 
-// view is all that a request has led to, a value by name: the headers that the backend got, those that the client got, the spans.
+// observedValues returns everything that the named request caused, as
+// normalized values keyed by description. It includes the headers that the
+// backend and the client received, and the spans.
 func observedValues(
 	s *sidebyside.Side, all *recorder, name string, r *requestCase, response http.Header,
 ) map[string]string {
@@ -229,7 +243,9 @@ var (
 	hexIDPattern = regexp.MustCompile(`\b(?:[0-9a-f]{32}|[0-9a-f]{16})\b`)
 )
 
-// named makes names of the ids that a proxy has made up, so that two proxies' can be compared: which is which, and how long it is.
+// idPlaceholders returns a replacer for the IDs in values that a proxy
+// generated, so that the two proxies' values can be compared. Each placeholder
+// names the ID's role and length. IDs that occur in given are not replaced.
 func idPlaceholders(values map[string]string, given string) *strings.Replacer {
 	var pairs []string
 	done := map[string]bool{}

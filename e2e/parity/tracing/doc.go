@@ -1,4 +1,7 @@
-// Package tracing compares tracing: the same requests, with the same trace headers, through our waypoint and through a real Envoy,
-// under the tracing blocks that istiod makes. What the backend gets, and what the collector is told, must be equal, save ids and
-// times, and save what testdata/differences.txt lists with a reason.
+// Package tracing compares tracing in gowaypoint and a real Envoy. It sends the
+// same requests and trace headers through both proxies, using tracing
+// configurations as istiod generates them. The requests that the backend
+// receives and the spans that the collector receives must be equal, except for
+// IDs, timestamps and the differences that testdata/differences.txt lists with
+// reasons.
 package tracing

@@ -15,7 +15,8 @@ import (
 	"testing"
 	"time"
 
-	// The types that the configuration names, for the control plane's reading of it.
+	// These imports register the protobuf types that the control plane needs to
+	// parse the configuration.
 	_ "github.com/envoyproxy/go-control-plane/envoy/config/trace/v3"
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_authz/v3"
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/tracers/opentelemetry/resource_detectors/v3"
@@ -29,21 +30,24 @@ func TestMain(m *testing.M) { sidebyside.Main(m) }
 
 type object = map[string]any
 
-// config is a tracing block, on a service of its own: they share two proxies.
+// A tracingConfig is one tracing configuration under test. Each gets a separate
+// service, so that all of them can share the two proxies.
 type tracingConfig struct {
 	name    string
 	tracing object
-	// requestID is the config of request_id_extension; nil: istiod's usual one.
+	// requestID is the configuration of request_id_extension. If it is nil,
+	// istiod's default is used.
 	requestID object
-	// filters stand before the others.
+	// filters are inserted before the existing HTTP filters.
 	filters []any
-	// hcm are fields of the HttpConnectionManager over those that there are.
+	// hcm holds fields that override those of the HttpConnectionManager.
 	hcm object
-	// http2: clients and backend speak it.
+	// http2 makes the clients and the backend use HTTP/2.
 	http2 bool
 }
 
-// configs reads testdata/configs.json: an object of HttpConnectionManagers' tracing and request_id_extension.
+// readConfigs returns the configurations in testdata/configs.json, sorted by
+// name.
 func readConfigs(t *testing.T) []tracingConfig {
 	t.Helper()
 	text, err := os.ReadFile("testdata/configs.json")
@@ -66,10 +70,11 @@ func readConfigs(t *testing.T) []tracingConfig {
 	return list
 }
 
-// authority is the service of the i-th config.
+// serviceAuthority returns the address of the service for the i-th
+// configuration.
 func serviceAuthority(i int) string { return fmt.Sprintf("10.96.1.%d:8080", i+1) }
 
-// The names are istiod's.
+// These cluster names follow istiod's naming.
 const (
 	zipkinCluster   = "outbound|9411||zipkin.istio-system.svc.cluster.local"
 	otlpHTTPCluster = "outbound|4318||otel.istio-system.svc.cluster.local"
@@ -78,7 +83,7 @@ const (
 	http2Cluster    = "inbound-vip|8080|http2|helloworld.default.svc.cluster.local"
 )
 
-// withHTTP2 are the options of a cluster whose endpoints speak HTTP/2.
+// withHTTP2 configures cluster to use HTTP/2 and returns it.
 func withHTTP2(cluster object) object {
 	const options = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
 	cluster["typed_extension_protocol_options"] = object{options: object{
@@ -86,7 +91,8 @@ func withHTTP2(cluster object) object {
 	return cluster
 }
 
-// addServices makes a filter chain for each config out of the one that there is, and clusters for the collectors.
+// addServices adds to r a copy of the existing filter chain for each
+// configuration in list, and a cluster for each collector.
 func addServices(r *testmesh.Resources, list []tracingConfig, collectors map[string]net.Addr) {
 	for _, l := range r.Listeners {
 		if l["name"] != "main_internal" {
@@ -126,7 +132,7 @@ func addServices(r *testmesh.Resources, list []tracingConfig, collectors map[str
 			r.Clusters = append(r.Clusters, http2Copy)
 		}
 	}
-	for _, c := range r.Clusters { // values of every type, for tags
+	for _, c := range r.Clusters { // metadata of every type, for custom tags
 		metadata, _ := c["metadata"].(object)
 		if all, ok := metadata["filter_metadata"].(object); ok {
 			all["test"] = object{"whole": 1234567, "number": 0.1, "large": 1e21, "small": 1.5e-7, "yes": true,
@@ -162,7 +168,7 @@ func nestedObject(o object, path ...string) object {
 func deepCopy(o object) object {
 	b, err := json.Marshal(o)
 	if err != nil {
-		panic(err) // it came from JSON
+		panic(err) // the value was decoded from JSON
 	}
 	var c object
 	if err := json.Unmarshal(b, &c); err != nil {
@@ -171,13 +177,15 @@ func deepCopy(o object) object {
 	return c
 }
 
-// caseHeader tells backend and collector which request it is.
+// caseHeader is the header that identifies a test request to the backend and
+// the collector.
 const caseHeader = "x-case"
 
-// mirrored is behind the name of a request that is a copy of another.
+// mirroredSuffix is appended to the name of a mirrored request.
 const mirroredSuffix = " mirrored"
 
-// seen is what one side's backend and collector got.
+// A recorder stores the requests and spans that one side's backend,
+// authorization service and collectors received.
 type recorder struct {
 	mu            sync.Mutex
 	requests      map[string]http.Header
@@ -197,7 +205,8 @@ func (s *recorder) recordRequest(r *http.Request) {
 	s.requestCounts[name]++
 }
 
-// asked is what the service that decides was told about a request.
+// recordCheck stores the headers h that the authorization service received for
+// the named request.
 func (s *recorder) recordCheck(name string, h http.Header) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -211,7 +220,7 @@ func (s *recorder) recordSpan(n *span) {
 	s.spans[name] = append(s.spans[name], n)
 }
 
-// count is the number of spans.
+// spanCount returns the number of spans received so far.
 func (s *recorder) spanCount() (n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -221,7 +230,8 @@ func (s *recorder) spanCount() (n int) {
 	return n
 }
 
-// start runs both proxies with collectors and backends.
+// startLab starts both proxies with their collectors and backends. It returns
+// the lab and each side's recorder.
 func startLab(t *testing.T, list []tracingConfig) (*sidebyside.Lab, map[*sidebyside.Side]*recorder) {
 	t.Helper()
 	all := map[*sidebyside.Side]*recorder{}
@@ -237,7 +247,8 @@ func startLab(t *testing.T, list []tracingConfig) (*sidebyside.Lab, map[*sidebys
 		}
 		return all[s]
 	}
-	// For the resource detector: values that are percent-encoded, empty, or no pairs; and over what the configuration says.
+	// Give the resource detector entries that are percent-encoded, empty or not
+	// key-value pairs, and one that overrides the configuration.
 	t.Setenv("OTEL_RESOURCE_ATTRIBUTES",
 		"team=blue, tier = gold ,code=a%20b,double=a=b,nothing=,=value,word,service.name=mine")
 	lab := sidebyside.Start(t, sidebyside.Options{
@@ -251,7 +262,8 @@ func startLab(t *testing.T, list []tracingConfig) (*sidebyside.Lab, map[*sidebys
 	return lab, all
 }
 
-// rest waits until no more spans come: both proxies send at least once a second.
+// awaitSpansSettled waits until no new span has arrived for 1.5 seconds. Both
+// proxies flush their spans at least once a second.
 func awaitSpansSettled(all map[*sidebyside.Side]*recorder) {
 	count := func() (n int) {
 		for _, s := range all {

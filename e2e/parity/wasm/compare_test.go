@@ -17,7 +17,8 @@ import (
 	"google.golang.org/grpc/health"
 	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
 
-	// The type that the configuration names, for the control plane's reading of it.
+	// This import registers a protobuf type that the control plane needs to
+	// parse the configuration.
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/wasm/v3"
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
@@ -30,7 +31,8 @@ type object = map[string]any
 
 const rustPluginPath = "../../../waypoint/filters/wasm/testdata/plugin.wasm"
 
-// configure adds a plugin before the router.
+// configurePlugin inserts the Wasm module before the router filter, and adds
+// the clusters that the plugin calls.
 func configurePlugin(t testing.TB, r *testmesh.Resources, service, health, module string) {
 	t.Helper()
 	module, err := filepath.Abs(module)
@@ -42,7 +44,7 @@ func configurePlugin(t testing.TB, r *testmesh.Resources, service, health, modul
 	hcm := sidebyside.ConnectionManager(r)
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
 		return f.(object)["name"] == "envoy.filters.http.rbac"
-	}) // any method passes
+	}) // allow every method
 	hcm["http_filters"] = slices.Insert(filters, len(filters)-1, any(object{"name": "plugin", "typed_config": object{
 		"@type": "type.googleapis.com/envoy.extensions.filters.http.wasm.v3.Wasm",
 		"config": object{
@@ -55,7 +57,7 @@ func configurePlugin(t testing.TB, r *testmesh.Resources, service, health, modul
 	}}))
 }
 
-// service is what plugins call.
+// serveCallout is the handler for the HTTP calls that plugins make.
 func serveCallout(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Path == "/deny" {
 		w.Header().Set("X-Why", "because")
@@ -68,7 +70,8 @@ func serveCallout(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// goPlugin compiles testdata/go.
+// buildGoPlugin compiles the plugin in testdata/go and returns the path of the
+// module.
 func buildGoPlugin(t *testing.T) string {
 	t.Helper()
 	out := filepath.Join(t.TempDir(), "plugin.wasm")
@@ -96,12 +99,12 @@ func TestSameAsEnvoy(t *testing.T) {
 					l := s.Listen()
 					go func() {
 						_ = http.Serve(l, http.HandlerFunc(serveCallout))
-					}() //nolint:gosec // ends with the listener
+					}() // returns when the listener closes
 					h := s.Listen()
 					grpcServer, state := grpc.NewServer(), health.NewServer()
 					state.SetServingStatus("up", healthv1.HealthCheckResponse_SERVING)
 					healthv1.RegisterHealthServer(grpcServer, state)
-					go func() { _ = grpcServer.Serve(h) }() // likewise
+					go func() { _ = grpcServer.Serve(h) }() // returns when the listener closes
 					configurePlugin(t, r, l.Addr().String(), h.Addr().String(), module)
 				},
 			})

@@ -1,3 +1,6 @@
-// Package wasm compares plugins: the same modules in our waypoint and in a real Envoy, one written in Rust and one in Go, with the same requests. What clients and
-// backends get, and what plugins log, must be equal, save what testdata/differences.txt lists with a reason.
+// Package wasm compares Wasm plugins in gowaypoint and a real Envoy. It runs
+// the same two modules, one written in Rust and one in Go, with the same
+// requests. The plugins' metrics, and the messages that the client and the
+// backend receive, must be equal, except for the differences that
+// testdata/differences-*.txt lists with reasons.
 package wasm

@@ -14,7 +14,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/traffic"
 )
 
-// logs is the flags that say how to read access logs.
+// logFlags holds the flags that describe the format of access logs.
 type logFlags struct {
 	format string
 	fields map[string]string
@@ -27,7 +27,8 @@ func (l *logFlags) register(c *cobra.Command) {
 		"fields are method, path, host, identity, address, destination, cluster and status")
 }
 
-// read reads all logs, and hands on their entries.
+// readLogs parses the access logs in files and calls handle for each entry. It
+// returns an error if the logs contain no entries.
 func (l *logFlags) readLogs(
 	c *cobra.Command, files []string, handle func(*traffic.Entry) error,
 ) (*traffic.Stats, error) {
@@ -55,7 +56,7 @@ func (l *logFlags) readLogFile(
 		if err != nil {
 			return err
 		}
-		defer func() { _ = f.Close() }() // it was only read
+		defer func() { _ = f.Close() }() // opened read-only
 		name, log = file, io.Reader(f)
 	}
 	var firstErr error
@@ -82,7 +83,8 @@ func noEntriesError(s *traffic.Stats) error {
 		"its keys with --field")
 }
 
-// told says on standard error what of the logs was not read, and how the rest was.
+// writeLogWarnings writes notes to w about how the access logs were
+// interpreted, and warnings about the parts that could not be read.
 func writeLogWarnings(w io.Writer, s *traffic.Stats) {
 	if len(s.JSONFieldNames) > 0 {
 		fmt.Fprintf(w, "note: in the log, %s\n", strings.Join(s.JSONFieldNames, ", "))
@@ -108,7 +110,8 @@ func writeLogWarnings(w io.Writer, s *traffic.Stats) {
 	}
 }
 
-// printable quotes text of a log that a terminal would not show as it is.
+// quoteIfUnprintable returns s, a string from a log, quoted if it contains
+// characters that a terminal would not display literally.
 func quoteIfUnprintable(s string) string {
 	if strings.ContainsFunc(s, func(c rune) bool { return !unicode.IsPrint(c) }) {
 		return strconv.Quote(s)

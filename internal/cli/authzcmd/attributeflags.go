@@ -8,7 +8,9 @@ import (
 
 const spiffePrefix = "spiffe://"
 
-// flagOf is the flag that gives an attribute, "" for those that are always there.
+// flagForAttribute returns the flag that sets the named request attribute. It
+// returns "" for attributes that need no such hint, such as the method and
+// path, which always have a value.
 func flagForAttribute(name string) string {
 	switch plain := reasontext.AttributeName(name); plain {
 	case "source principal":

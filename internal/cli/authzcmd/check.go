@@ -63,7 +63,10 @@ the input is not enough to decide.`,
 	return c
 }
 
-// each answers by itself for each version of the input's objects, or once if the answer is the same with all. The exit code is theirs if it is one.
+// checkVariants evaluates the request against each variant (overlay or
+// environment) of the input. It prints a single result if all variants agree,
+// and one result per variant otherwise. The exit code is that of the variants
+// if they all have the same one, and exitError otherwise.
 func (q *checkRun) checkVariants(cmd *cobra.Command, versions []manifest.Variant) error {
 	results, errs := make([]*checkResult, len(versions)), make([]error, len(versions))
 	outcomes := map[string]bool{}
@@ -118,7 +121,7 @@ func (q *checkRun) checkVariants(cmd *cobra.Command, versions []manifest.Variant
 	return nil
 }
 
-// writeJSON prints a value for programs, and for people to look at.
+// writeJSON writes v to the command's standard output as indented JSON.
 func writeJSON(cmd *cobra.Command, v any) error { return encodeJSON(cmd.OutOrStdout(), v) }
 
 func encodeJSON(w io.Writer, v any) error {
@@ -128,7 +131,9 @@ func encodeJSON(w io.Writer, v any) error {
 	return e.Encode(v)
 }
 
-// finish prints a result and ends with its exit code.
+// printAndExit prints r in the given output format, using the function text for
+// the text format. It returns nil for ALLOW, and otherwise an error that
+// carries the exit code.
 func (r *checkResult) printAndExit(cmd *cobra.Command, output string, text func(io.Writer, *checkResult)) error {
 	if output == "json" {
 		if err := writeJSON(cmd, r); err != nil {
@@ -153,7 +158,8 @@ func (r *checkResult) printAndExit(cmd *cobra.Command, output string, text func(
 	return nil
 }
 
-// writeCheck is the verdict in a line or two.
+// writeCheck writes the short text output of "waypoint authz check": the
+// decision and its reason.
 func writeCheck(w io.Writer, r *checkResult) {
 	fmt.Fprintf(w, "%s: %s\n", r.Decision, r.Reason)
 	writeSecondaryDecisions(w, r)
@@ -163,7 +169,8 @@ func writeCheck(w io.Writer, r *checkResult) {
 	}
 }
 
-// writePossibilities has a line or two for each answer.
+// writePossibilities writes the condition and the decision of each possible
+// outcome of a DEPENDS result.
 func writePossibilities(w io.Writer, r *checkResult) {
 	for i := range r.Possibilities {
 		p := &r.Possibilities[i]
@@ -187,7 +194,8 @@ func writeClosestRule(w io.Writer, indent string, n *ruleResult) {
 	}
 }
 
-// writeBeside says what there is beside the verdict.
+// writeSecondaryDecisions writes the outcomes of the CUSTOM, AUDIT and dry-run
+// policies in r.
 func writeSecondaryDecisions(w io.Writer, r *checkResult) {
 	if c := r.CustomPolicy; c != nil {
 		if r.Decision == "ALLOW" {
@@ -212,7 +220,7 @@ func writeSecondaryDecisions(w io.Writer, r *checkResult) {
 	}
 }
 
-// String says why a condition does not hold, in one line.
+// String returns a one-line explanation of why the condition does not match.
 func (r *matchReason) String() string {
 	if r.Attribute == ruleCountAttribute {
 		return noRulesMessage

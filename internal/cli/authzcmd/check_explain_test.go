@@ -15,8 +15,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil/meshgen"
 )
 
-// Check and explain say the same of every request in every mesh, however much of it the input has: the same verdict by the same policy, for the same
-// reason, with the same exit code. And the verdict is that of the proxies on the way: nobody is allowed whom one of them refuses.
+// TestCheckAndExplainAgree verifies, for random requests in random and often
+// incomplete meshes, that check and explain report the same decision, policy,
+// reason and exit code. It also verifies that the decision follows from those
+// of the proxies on the path: a request is never allowed if one of them denies
+// it.
 func TestCheckAndExplainAgree(t *testing.T) {
 	dir := t.TempDir()
 	decisions := map[string]int{}
@@ -51,7 +54,8 @@ func TestCheckAndExplainAgree(t *testing.T) {
 	}
 }
 
-// summed makes the verdict of what all proxies say; "" if explain names none.
+// decisionFromProxies derives the overall decision from the per-proxy results
+// in r. It returns "" if r lists no proxies.
 func decisionFromProxies(r *checkResult) string {
 	pathOutcome := func(proxies []proxyResult) string {
 		switch {
@@ -74,7 +78,8 @@ func decisionFromProxies(r *checkResult) string {
 	return out
 }
 
-// answer runs a command. The zero result stands for an error of the input.
+// runForResult runs a command and returns its decoded JSON output and its exit
+// code. If the command fails with an input error, the result is the zero value.
 func runForResult(t *testing.T, args []string) (*checkResult, int) {
 	t.Helper()
 	var out bytes.Buffer
@@ -99,7 +104,8 @@ func runForResult(t *testing.T, args []string) (*checkResult, int) {
 	return r, code
 }
 
-// flagsOf are those of check and explain.
+// checkFlags returns the arguments for check or explain that evaluate q against
+// file.
 func checkFlags(file string, q meshgen.TargetedQuery) []string {
 	args := append([]string{"-f", file}, q.Args()...)
 	if q.For != "" {

@@ -11,7 +11,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/complete"
 )
 
-// Command is waypoint authz.
+// Command returns the "waypoint authz" command with all of its subcommands.
 func Command() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "authz",
@@ -31,7 +31,9 @@ waypoint, ztunnel, sidecar or gateway.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 		PersistentPreRun: func(*cobra.Command, []string) {
-			// The proxy drains on a signal. Here nothing is lost: Ctrl-C ends a long search at once.
+			// The process catches these signals so that the proxy can drain.
+			// These commands have nothing to drain, so let Ctrl-C stop a long
+			// search immediately.
 			signal.Reset(syscall.SIGINT, syscall.SIGTERM)
 			reduceGCFrequency(700 << 20)
 		},
@@ -74,9 +76,12 @@ func completeSharedFlags(c *cobra.Command) {
 	}
 }
 
-// collectSeldom has garbage collected less often than Go does by default: most of what a command makes it needs to its end, and going through it again and
-// again took a third of the time for a big folder. Near the limit, which is below what a small runner has, it is collected as usual. A GOGC or GOMEMLIMIT
-// of the environment wins.
+// reduceGCFrequency makes the garbage collector run less often than Go's
+// default. Most allocations of a command stay live until it exits, and scanning
+// them repeatedly took a third of the run time for a large directory.
+// Collection becomes more frequent as the heap approaches limit bytes, which is
+// chosen to fit a small CI runner. If GOGC or GOMEMLIMIT is set in the
+// environment, reduceGCFrequency does nothing.
 func reduceGCFrequency(limit int64) {
 	if os.Getenv("GOGC") == "" && os.Getenv("GOMEMLIMIT") == "" {
 		debug.SetGCPercent(400)

@@ -19,8 +19,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil/meshgen"
 )
 
-// Whoever is asked, the verdict is one: check, a case of test, replay of the request's log line, diff with the mesh before its last policy, the library,
-// and a Go program that the policies guard.
+// TestAllSubcommandsAgreeOnDecision verifies, for random meshes and requests,
+// that all ways of evaluating a request agree with check. It compares a case of
+// "authz test", a replay of the request's log line, a diff against the mesh
+// without its last policy, the library, and a Go program that enforces the
+// policies itself.
 func TestAllSubcommandsAgreeOnDecision(t *testing.T) {
 	dir := t.TempDir()
 	counts := map[string]int{}
@@ -30,7 +33,9 @@ func TestAllSubcommandsAgreeOnDecision(t *testing.T) {
 		m.file = m.writeInput("mesh.yaml", text)
 		check, code := runForResult(t, append([]string{"authz", "check", "-o", "json"}, checkFlags(m.file, q)...))
 		if code == exitError && check.Decision == "" {
-			continue // the question has no answer here, such as what it is for
+			// check cannot evaluate this request, for example because its
+			// target is unclear.
+			continue
 		}
 		m.want = check.Decision
 		if m.request.For == "" {
@@ -64,7 +69,9 @@ type consistencyCase struct {
 	seed                  uint64
 	dir, text, file, want string
 	request               meshgen.TargetedQuery
-	portIsKnown           bool // it is clear which port of the Service is asked for, or the input does not have it
+	// portIsKnown is true if the request selects a port of the Service
+	// unambiguously, or if the Service is not in the input.
+	portIsKnown bool
 }
 
 func (m *consistencyCase) writeInput(name, text string) string {
@@ -102,7 +109,10 @@ func (m *consistencyCase) verifyLibrary() {
 	}
 }
 
-// program guards a Go program in the place of the Service's pods by the same policies, where these have sidecars and no waypoint before them.
+// verifyPolicyFile verifies that a Go program that enforces the same policies
+// with package policyfile, in place of the Service's pods, makes the same
+// decision as check. It applies only if the pods have sidecars and no waypoint,
+// and reports whether it applied.
 func (m *consistencyCase) verifyPolicyFile(check *checkResult) bool {
 	name, ok := strings.CutPrefix(m.request.For, "Service/shop/")
 	if !ok || check.DecidedBy == nil || check.DecidedBy.Kind != "sidecar" ||
@@ -110,7 +120,7 @@ func (m *consistencyCase) verifyPolicyFile(check *checkResult) bool {
 		strings.Contains(m.text, "VirtualService") {
 		return false
 	}
-	var policies []string // that sidecars look at
+	var policies []string // the policies that sidecars enforce
 	for object := range strings.SplitSeq(m.text, "---\n") {
 		if strings.Contains(object, "kind: AuthorizationPolicy") && !strings.Contains(object, "targetRefs") {
 			policies = append(policies, object)
@@ -142,7 +152,9 @@ func (m *consistencyCase) verifyPolicyFile(check *checkResult) bool {
 			m.t.Fatal(err)
 		}
 		allowed = chain.Decide(r).Allowed
-	case !strings.Contains(err.Error(), "is for "+m.request.For): // none of them, which a program has to know
+	case !strings.Contains(err.Error(), "is for "+m.request.For):
+		// policyfile deliberately returns an error if no policy applies to the
+		// program.
 		m.reportMismatch("and policyfile %v", err)
 	}
 	if allowed != (m.want == "ALLOW") {
@@ -177,7 +189,10 @@ func (m *consistencyCase) verifyTestCommand() {
 	}
 }
 
-// replay asks for the line that a proxy would have logged. A log has no tokens, and less than check knows may leave the answer open, but never turn it round.
+// verifyReplay replays the log line that a proxy would write for the request,
+// and reports whether the case could be replayed. A log has no tokens and less
+// information than check, so replay may leave the request undecided, but it
+// must never reverse the decision.
 func (m *consistencyCase) verifyReplay() bool {
 	name, ok := strings.CutPrefix(m.request.For, "Service/shop/")
 	if !ok || m.request.Claims != nil {
@@ -215,7 +230,10 @@ func (m *consistencyCase) verifyReplay() bool {
 	return true
 }
 
-// diff compares with the same mesh without its last policy. If check's verdict is another there, it finds something, and what it finds is so.
+// verifyDiff diffs the mesh against itself without its last policy, and reports
+// whether the case could be compared. If check's decision differs between the
+// two, diff must find a change, and check must confirm every change that diff
+// finds.
 func (m *consistencyCase) verifyDiff() bool {
 	cut := strings.LastIndex(m.text, "---\n")
 	if !strings.Contains(m.text[:cut], "kind: AuthorizationPolicy") {
@@ -224,7 +242,7 @@ func (m *consistencyCase) verifyDiff() bool {
 	before := m.writeInput("before.yaml", m.text[:cut])
 	previous, _ := runForResult(m.t, append([]string{"authz", "check", "-o", "json"}, checkFlags(before, m.request)...))
 	if previous.Decision == "" {
-		return false // without the policy nothing tells what is called
+		return false // without the policy, the target is unknown
 	}
 	out, code := runForStdout(m.t, "diff", "-o", "json", "--limit", "500", "--for", m.request.For, before, m.file)
 	var got struct {
@@ -254,7 +272,8 @@ func (m *consistencyCase) verifyDiff() bool {
 		}
 	}
 	if changes == 0 && m.portIsKnown && m.want != previous.Decision &&
-		!strings.Contains(m.request.Source, "ingressgateway") { // of which the input has nothing
+		// The input does not define that gateway.
+		!strings.Contains(m.request.Source, "ingressgateway") {
 
 		m.reportMismatch("before the last policy %s, and diff finds no change: %s", previous.Decision, out)
 	}

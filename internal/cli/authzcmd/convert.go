@@ -22,7 +22,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/complete"
 )
 
-// converter is the verb convert.
+// A convertRun holds the flags of one run of "waypoint authz convert".
 type convertRun struct {
 	inputFlags
 	targetFlags
@@ -106,20 +106,26 @@ func (v *convertRun) run(cmd *cobra.Command) error {
 	return skipped.exitErr()
 }
 
-// converted is the filters for one target. It can be read again as input.
+// A convertedChain holds the Envoy filters for one target. Its JSON form is
+// also accepted as input.
 type convertedChain struct {
-	Name     string            `json:"name"` // of the target; a name of a filter chain for whoever reads it as one
+	// Name is the name of the target. It becomes the filter chain's name when
+	// the output is read back as input.
+	Name     string            `json:"name"`
 	Waypoint string            `json:"waypoint,omitempty"`
 	Protocol string            `json:"protocol"`
 	Filters  []json.RawMessage `json:"filters"`
-	// Skipped are the policies, or parts of them, that do not apply.
+	// Skipped lists the policies, or parts of policies, that do not apply to
+	// the target.
 	Skipped []string `json:"skipped,omitempty"`
 	Notes   []string `json:"notes,omitempty"`
 	// SkippedInput is the relevant input that could not be converted.
 	SkippedInput skippedInput `json:"skippedInput,omitempty"`
 }
 
-// forward converts for every Envoy on the way to each target: its waypoint, and the sidecars and gateways that enforce what selects pods.
+// convertToFilters returns the filters of every Envoy on the path to each
+// target. These are the target's waypoint, and the sidecars and gateways that
+// enforce policies with a pod selector.
 func (v *convertRun) convertToFilters(cmd *cobra.Command, set *manifest.Set) ([]convertedChain, error) {
 	v.Namespace = v.namespace
 	choices := []manifest.TargetOptions{v.TargetOptions}
@@ -154,7 +160,9 @@ func (v *convertRun) convertToFilters(cmd *cobra.Command, set *manifest.Set) ([]
 			for k := range plan.Paths[i].Proxies {
 				p := &plan.Paths[i].Proxies[k]
 				if p.Target.Workload == nil || p.Enforcer == istio.ByZtunnel {
-					continue // the waypoint's are there, and a ztunnel is no Envoy
+					// The waypoint's filters were added above, and ztunnel has
+					// no Envoy filters.
+					continue
 				}
 				filters, err := v.filtersForTarget(set, &p.Target)
 				if err != nil {
@@ -176,7 +184,8 @@ func (v *convertRun) convertToFilters(cmd *cobra.Command, set *manifest.Set) ([]
 	return out, nil
 }
 
-// podsName is how --for calls pods by their labels.
+// podTargetName returns the value of --for that selects the pods of w by their
+// labels, such as Pod/shop/app=cart.
 func podTargetName(w *istio.Workload) string {
 	var labels []string
 	for _, name := range slices.Sorted(maps.Keys(w.Labels)) {
@@ -198,7 +207,7 @@ func (v *convertRun) filtersForTarget(set *manifest.Set, target *manifest.Target
 		return nil, set.LocateErrors(err)
 	}
 	tokens := target.Target
-	tokens.JWKSFetch = istio.FetchByEnvoy // there is nobody here to fetch keys
+	tokens.JWKSFetch = istio.FetchByEnvoy // this command does not fetch keys
 	jwt, err := istio.Authenticate(set.IstioAuthentications(), tokens)
 	if err != nil {
 		return nil, set.LocateErrors(err)
@@ -239,7 +248,8 @@ func (v *convertRun) filtersForTarget(set *manifest.Set, target *manifest.Target
 	return out, nil
 }
 
-// indent writes JSON with the spaces that everybody uses; protojson's own vary from run to run.
+// marshalIndented encodes v as JSON with stable indentation. It reformats
+// embedded protojson output, whose whitespace varies between runs.
 func marshalIndented(v any) ([]byte, error) {
 	var b bytes.Buffer
 	e := json.NewEncoder(&b)

@@ -20,14 +20,18 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// recovered is a policy that was found in one or several filter chains.
+// A recoveredPolicy is an AuthorizationPolicy that was reconstructed from the
+// RBAC rules of one or more filter chains.
 type recoveredPolicy struct {
 	decompile.Policy
-	chains            []*manifest.Chain
-	conflictingChains []string // chains in which the policy of this name is another
+	chains []*manifest.Chain
+	// conflictingChains names the chains in which a policy of the same name has
+	// different rules.
+	conflictingChains []string
 }
 
-// back prints the policies that filter chains were made of.
+// printPolicies reconstructs and prints the AuthorizationPolicies from which
+// the selected filter chains in set were generated.
 func (v *convertRun) printPolicies(cmd *cobra.Command, set *manifest.Set) error {
 	var chains []*manifest.Chain
 	for i := range set.Chains {
@@ -52,8 +56,9 @@ func (v *convertRun) printPolicies(cmd *cobra.Command, set *manifest.Set) error 
 	return nil
 }
 
-// recoverPolicies reads every chain. A policy that stands in several is told once: as an HTTP chain has it, since the HTTP
-// attributes are gone from TCP chains.
+// recoverPolicies reconstructs the policies of all chains. A policy that
+// appears in several chains is returned once. The version from an HTTP chain is
+// preferred, because TCP chains lack the HTTP attributes.
 func recoverPolicies(chains []*manifest.Chain) []*recoveredPolicy {
 	var out []*recoveredPolicy
 	for _, c := range chains {
@@ -109,10 +114,12 @@ func rbacFilters(c *manifest.Chain) []decompile.Filter {
 	return out
 }
 
-// customStats is istiod's prefix for the shadow rules of action CUSTOM.
+// customStatPrefix is the stat prefix that istiod gives to the shadow rules of
+// CUSTOM policies.
 const customStatPrefix = "istio_ext_authz_"
 
-// writeChains says in comments what was read.
+// writeChainComments writes YAML comments that list the chains and any of their
+// security settings that are not converted to policies.
 func writeChainComments(w io.Writer, chains []*manifest.Chain) {
 	fmt.Fprintln(w, "# Filter chains with policies:")
 	for _, c := range chains {
@@ -135,7 +142,8 @@ func writeChainComments(w io.Writer, chains []*manifest.Chain) {
 	}
 }
 
-// write prints a policy as YAML, or as a comment with its RBAC.
+// writeYAML writes the policy to w as YAML. If the rules cannot be expressed as
+// an AuthorizationPolicy, it writes the RBAC rules as a comment instead.
 func (r *recoveredPolicy) writeYAML(w io.Writer) error {
 	var names []string
 	for _, c := range r.chains {
@@ -188,7 +196,7 @@ func (r *recoveredPolicy) writeComment(w io.Writer) error {
 	return nil
 }
 
-// object is the policy as kubectl takes it.
+// toManifest returns the policy as a Kubernetes object that kubectl can apply.
 func (r *recoveredPolicy) toManifest() (map[string]any, error) {
 	spec := proto.CloneOf(r.Spec)
 	if labels, ok := r.selectorLabels(); ok {
@@ -210,8 +218,12 @@ func (r *recoveredPolicy) toManifest() (map[string]any, error) {
 	}, nil
 }
 
-// pods are the labels of those whose proxies have the policy, if convert has made the filters. Of a sidecar's config_dump it is only known that there are such
-// labels: what is written in their place no API server takes.
+// selectorLabels returns the pod labels for the policy's selector. It returns
+// false if the policy's chains do not belong to pods.
+//
+// The labels are known only if "waypoint authz convert" generated the filters.
+// A sidecar's config_dump does not record them, so selectorLabels then returns
+// a placeholder that the API server rejects.
 func (r *recoveredPolicy) selectorLabels() (labels map[string]string, ok bool) {
 	if r.chains[0].Listener == "virtualInbound" {
 		return map[string]string{"app": "<label of the pods>"}, true
@@ -227,7 +239,7 @@ func (r *recoveredPolicy) selectorLabels() (labels map[string]string, ok bool) {
 			labels[name] = value
 		}
 	}
-	for _, c := range r.chains[1:] { // what they have in common
+	for _, c := range r.chains[1:] { // keep only labels common to all chains
 		for name, value := range labels {
 			if !strings.Contains(","+c.Name[strings.LastIndexByte(c.Name, '/')+1:]+",", ","+name+"="+value+",") {
 				delete(labels, name)
@@ -237,8 +249,11 @@ func (r *recoveredPolicy) selectorLabels() (labels map[string]string, ok bool) {
 	return labels, true
 }
 
-// targets are the Services of the policy's own namespace in whose chains it stands. One that stands elsewhere too was attached to
-// the waypoint, of which a chain does not tell the name.
+// targetRefs returns references to the Services in the policy's own namespace
+// whose chains contain the policy. If other chains contain the policy too, it
+// must have been attached to the waypoint, and targetRefs returns a single
+// Gateway or GatewayClass reference. A chain from istiod does not record the
+// waypoint's name, so the default name is assumed.
 func (r *recoveredPolicy) targetRefs() []*typev1beta1.PolicyTargetReference {
 	var out []*typev1beta1.PolicyTargetReference
 	for _, c := range r.chains {
@@ -263,7 +278,9 @@ func (r *recoveredPolicy) targetRefs() []*typev1beta1.PolicyTargetReference {
 	return out
 }
 
-// targetOf reads the name that istiod gives a chain, or convert.
+// chainTarget returns the resource that c serves, parsed from the chain name
+// that istiod or "waypoint authz convert" generated. It returns the zero Object
+// if the name has neither form.
 func chainTarget(c *manifest.Chain) istio.Object {
 	if o, err := manifest.ParseObject(c.Name); err == nil {
 		return o
@@ -278,7 +295,9 @@ func chainTarget(c *manifest.Chain) istio.Object {
 	return istio.Object{}
 }
 
-// writeRecoveredJSON prints a List. What is no policy cannot be in it, and is an error.
+// writeRecoveredJSON writes the policies to w as a Kubernetes List. It omits
+// rules that cannot be expressed as an AuthorizationPolicy and returns an error
+// for them.
 func writeRecoveredJSON(w io.Writer, all []*recoveredPolicy) error {
 	items := []any{}
 	var problems []error

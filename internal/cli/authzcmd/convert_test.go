@@ -13,7 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// run executes waypoint authz, and returns what it prints.
+// mustRunAuthz runs "waypoint authz" with args and returns its standard output.
+// It fails the test if the command fails.
 func mustRunAuthz(t *testing.T, stdin []byte, args ...string) []byte {
 	t.Helper()
 	root := &cobra.Command{Use: "waypoint", SilenceUsage: true, SilenceErrors: true}
@@ -29,8 +30,10 @@ func mustRunAuthz(t *testing.T, stdin []byte, args ...string) []byte {
 	return out.Bytes()
 }
 
-// What istiod sent a waypoint becomes policies, these become filters, and those become the same policies again. The files are
-// istiod's own, as tests of other packages keep them.
+// TestConvertRoundTripsIstiodConfig converts a waypoint's listeners to policies
+// and then to filters, and verifies that another round trip yields the same
+// filters. The listeners are real istiod output from the test data of other
+// packages.
 func TestConvertRoundTripsIstiodConfig(t *testing.T) {
 	const dir = "../../../waypoint/"
 	for _, file := range []string{dir + "admin/testdata/lds.json", dir + "config/testdata/lds.json"} {
@@ -68,7 +71,10 @@ func parseManifests(t *testing.T, text string) *manifest.Set {
 	return set
 }
 
-// Policies for pods come back from the filters of their sidecars: with the labels that convert knows, or with some to fill in.
+// TestConvertForSidecars verifies that policies with a pod selector are
+// recovered from sidecar filters. The selector has the original labels if
+// convert generated the filters, and a placeholder if they are from a
+// config_dump.
 func TestConvertForSidecars(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "mesh.yaml")
 	if err := os.WriteFile(file, []byte(`apiVersion: v1

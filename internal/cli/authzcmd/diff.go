@@ -26,26 +26,32 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/complete"
 )
 
-// diffRun is one run of waypoint authz diff.
+// A diffRun holds the flags and state of one run of "waypoint authz diff". In
+// its two-element arrays, index 0 is the old input and index 1 is the new
+// input.
 type diffRun struct {
 	inputFlags
 	targetFlags
 	pathNormalization string
 	pods              string
-	// podsMode is what pods says.
+	// podsMode is the parsed value of --pods.
 	podsMode    istio.Mode
 	limit       int
 	output      string
-	inputNames  [2]string // of the inputs
+	inputNames  [2]string // the two command-line arguments
 	sets        [2]*manifest.Set
 	pathOptions [2]pathnorm.Options
-	// changed are the policies that are not the same on both sides, by namespace/name.
+	// changedPolicies is the set of policies that differ between the two
+	// inputs, keyed by namespace/name.
 	changedPolicies map[string]bool
-	// unclear are the targets of which it is not known who decides for them.
+	// uncomparedTargets has a message for each target that was not compared
+	// because its enforcing proxies could not be determined.
 	uncomparedTargets []string
-	// skipped is the skipped input that changed or that changes interact with.
+	// skipped lists the unevaluated input files that differ between the two
+	// sides or that could hide the effect of a change.
 	skipped skippedInput
-	// clients may go other ways than those that policies name.
+	// clients are additional identities to test, because their requests may
+	// pass other proxies than those of the clients that the policies name.
 	clients []string
 }
 
@@ -89,12 +95,14 @@ invalid or a change could not be compared.`,
 	return c
 }
 
-// difference is what is found for targets that have the same policies.
+// A targetDiff holds the decision changes for a group of targets that have the
+// same policies.
 type targetDiff struct {
 	Targets  []string `json:"targets"`
 	Protocol string   `json:"protocol"`
 	*policydiff.Report
-	Commands []string `json:"commands"` // one for each change
+	// Commands has a "waypoint authz check" command for each change.
+	Commands []string `json:"commands"`
 }
 
 func (r *diffRun) run(cmd *cobra.Command, args []string) error {
@@ -126,14 +134,16 @@ func (r *diffRun) run(cmd *cobra.Command, args []string) error {
 	if err := r.buildMatchingOverlays(cmd, &sides); err != nil {
 		return err
 	}
-	r.cache = nil // it is large
+	r.cache = nil // release the cache, which is large
 	if err := r.checkExcludesMatched(); err != nil {
 		return err
 	}
 	return r.compareVariants(cmd, r.pairVariants(cmd, sides))
 }
 
-// counterparts builds an overlay on both sides if it patches policies on one: a patch that comes or goes is a change.
+// buildMatchingOverlays ensures that a kustomize overlay that patches policies
+// in one input is also built in the other input. This makes an added or removed
+// patch show up as a change.
 func (r *diffRun) buildMatchingOverlays(cmd *cobra.Command, sides *[2][]manifest.Variant) error {
 	for i, side := range *sides {
 		for _, v := range side {
@@ -151,7 +161,7 @@ func (r *diffRun) buildMatchingOverlays(cmd *cobra.Command, sides *[2][]manifest
 			if err != nil {
 				return err
 			}
-			if r.variant != "" { // nothing else was asked for
+			if r.variant != "" { // compare only the selected variant
 				sides[1-i] = nil
 			}
 			sides[1-i] = append(sides[1-i], manifest.Variant{Dir: other, IsBuiltOverlay: true, Set: set})
@@ -160,13 +170,16 @@ func (r *diffRun) buildMatchingOverlays(cmd *cobra.Command, sides *[2][]manifest
 	return nil
 }
 
-// versionPair is what is compared: one version of the objects, before and after.
+// A variantPair holds the old and the new resources of one variant (overlay or
+// environment) of the input.
 type variantPair struct {
 	dir  string
 	sets [2]*manifest.Set
 }
 
-// pairs puts the versions of both inputs together, by their folders there. What one input has in one version goes with each of the other.
+// pairVariants matches the variants of the two inputs by their relative
+// directories. If one input has a single variant, that variant is paired with
+// every variant of the other input.
 func (r *diffRun) pairVariants(cmd *cobra.Command, sides [2][]manifest.Variant) []variantPair {
 	relativeDir := func(i int, v manifest.Variant) string {
 		if rest, err := filepath.Rel(r.inputNames[i], v.Dir); err == nil && v.Dir != "" {
@@ -186,7 +199,9 @@ func (r *diffRun) pairVariants(cmd *cobra.Command, sides [2][]manifest.Variant) 
 					fmt.Fprintf(cmd.ErrOrStderr(), "note: overlay or environment %s exists in only one of the two "+
 						"inputs and was not compared\n", v.Dir)
 				}
-				continue // it is there, or comes with each of the other's
+				// The variant is already paired, will be paired from the other
+				// side, or has no counterpart.
+				continue
 			}
 			pair := variantPair{dir: relativeDir(i, v)}
 			pair.sets[i], pair.sets[1-i] = v.Set, other[max(at, 0)].Set
@@ -196,14 +211,17 @@ func (r *diffRun) pairVariants(cmd *cobra.Command, sides [2][]manifest.Variant) 
 	return out
 }
 
-// compared is what is found for some versions.
+// A variantReport is the output of diff for one or more variants that have the
+// same changes.
 type variantReport struct {
 	dirs            []string
 	changeKey, text string
 	exitCode        int
 }
 
-// each compares version by version, and tells once what is the same for several. Those in which nothing changes are not told of if there are others.
+// compareVariants compares each pair and prints the reports. Variants with
+// identical changes are reported together. Variants without changes are omitted
+// unless no variant has any.
 func (r *diffRun) compareVariants(cmd *cobra.Command, pairs []variantPair) error {
 	var all []*variantReport
 	for _, pair := range pairs {
@@ -250,7 +268,8 @@ func (r *diffRun) compareVariants(cmd *cobra.Command, pairs []variantPair) error
 	return nil
 }
 
-// report is what is found for one pair of sets.
+// buildReport compares the two sets in r.sets and returns the formatted output
+// and the exit code.
 func (r *diffRun) buildReport() (*variantReport, error) {
 	var err error
 	for i, set := range r.sets {
@@ -341,11 +360,12 @@ func (r *diffRun) skippedChanges(found []*targetDiff) skippedInput {
 	return out
 }
 
-// targets are what is compared: the one that is asked for, or all that either side has.
+// targetNames returns the targets to compare: the one named by --for, or else
+// all targets of both inputs.
 func (r *diffRun) targetNames() ([]string, error) {
 	if r.For != "" {
 		var errs []error
-		for i := range r.sets { // one side may lack it
+		for i := range r.sets { // the target may exist in only one input
 			if _, err := proxypath.Find(r.sets[i], r.targetOptions(r.For, r.TCP)); err != nil {
 				errs = append(errs, fmt.Errorf("%s: %w", r.inputNames[i], err))
 			}
@@ -372,14 +392,16 @@ func (r *diffRun) targetNames() ([]string, error) {
 	return slices.Compact(out), nil
 }
 
-// question is what is compared for.
+// targetOptions returns the options for finding the proxies on the path to the
+// named target.
 func (r *diffRun) targetOptions(name string, tcp bool) proxypath.Options {
 	o := proxypath.Options{TargetOptions: r.TargetOptions, DefaultPodMode: r.podsMode}
 	o.For, o.Namespace, o.TCP = name, r.namespace, tcp
 	return o
 }
 
-// compare asks for every target once; targets that have the same policies go together.
+// compareTargets returns the decision changes for all targets. Targets that
+// have the same policies are compared once and share a result.
 func (r *diffRun) compareTargets() ([]*targetDiff, error) {
 	targets, err := r.targetNames()
 	if err != nil {
@@ -429,7 +451,8 @@ func (r *diffRun) compareTargets() ([]*targetDiff, error) {
 	return out, nil
 }
 
-// targetKey is what [policydiff.Key] says of a target with one protocol.
+// A targetKey is the result of [policydiff.ComparisonKey] for one target and
+// protocol.
 type targetKey struct {
 	target, key    string
 	tcp, unchanged bool
@@ -447,7 +470,8 @@ func (r *diffRun) targetKeys(target string) (out []targetKey) {
 	return out
 }
 
-// inParallel returns what f gives for each of all, in their order, and uses all processors.
+// parallelMap calls f for each element of all, using all CPUs, and returns the
+// results in the same order.
 func parallelMap[In, Out any](all []In, f func(In) Out) []Out {
 	out := make([]Out, len(all))
 	var next atomic.Int64
@@ -463,7 +487,9 @@ func parallelMap[In, Out any](all []In, f func(In) Out) []Out {
 	return out
 }
 
-// ports are those that the Service has on either side, of HTTP or of the others. Nil: the input does not have the Service.
+// servicePorts returns the ports that the named Service has in either input:
+// its non-HTTP ports if tcp is true, and its HTTP ports otherwise. It returns
+// nil if there are none or if neither input has the Service.
 func (r *diffRun) servicePorts(name string, tcp bool) []uint16 {
 	o, err := manifest.ParseObjectIn(name, r.namespace)
 	if err != nil {
@@ -484,7 +510,9 @@ func (r *diffRun) servicePorts(name string, tcp bool) []uint16 {
 	return out
 }
 
-// protocols of a target: both if the input has the Service, and it has ports of both kinds.
+// tcpModes returns the protocols to compare for the named target, as false for
+// HTTP and true for TCP. It returns both if the target is a Service in the
+// input that has both kinds of port.
 func (r *diffRun) tcpModes(name string) []bool {
 	switch http, tcp := r.servicePorts(name, false), r.servicePorts(name, true); {
 	case r.TCP:
@@ -497,7 +525,8 @@ func (r *diffRun) tcpModes(name string) []bool {
 	return []bool{false}
 }
 
-// sides of the comparison for a target.
+// comparisonSides returns the arguments of [policydiff.Compare] for the named
+// target.
 func (r *diffRun) comparisonSides(name string, tcp bool) (sides [2]policydiff.Side, o policydiff.Options) {
 	o.Limit, o.Clients = r.limit, r.clients
 	if o.Ports = r.servicePorts(name, tcp); len(o.Ports) == 1 {
@@ -510,7 +539,8 @@ func (r *diffRun) comparisonSides(name string, tcp bool) (sides [2]policydiff.Si
 	return sides, o
 }
 
-// edited finds the policies that are not the same on both sides, and what is wrong with any of them.
+// findChangedPolicies sets r.changedPolicies to the policies that differ
+// between the two inputs. It returns an error if any policy is invalid.
 func (r *diffRun) findChangedPolicies() error {
 	r.changedPolicies = map[string]bool{}
 	for i, set := range r.sets {
@@ -523,7 +553,8 @@ func (r *diffRun) findChangedPolicies() error {
 			if changed {
 				r.changedPolicies[p.Namespace+"/"+p.Name] = true
 			}
-			if i == 0 || changed { // the same has passed on the other side
+			// An unchanged policy was already validated in the old input.
+			if i == 0 || changed {
 				errs = append(errs, p.Validate(r.Version))
 			}
 		}
@@ -534,7 +565,8 @@ func (r *diffRun) findChangedPolicies() error {
 	return nil
 }
 
-// command asks for a request on the new side.
+// checkCommandLine returns the "waypoint authz check" command that evaluates q
+// for target against the new input.
 func (r *diffRun) checkCommandLine(target string, q *query.Query) string {
 	s := "waypoint authz check -f " + query.ShellQuote(r.inputNames[1]) + " --for " + query.ShellQuote(target)
 	if r.Waypoint != "" {

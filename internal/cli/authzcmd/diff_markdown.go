@@ -9,17 +9,21 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/policydiff"
 )
 
-// mostRows is how many changes a table of the comment has: GitHub and GitLab cut long comments off.
+// maxTableRows is the maximum number of changes in one Markdown table. GitHub
+// and GitLab truncate long comments.
 const maxTableRows = 50
 
-// changeRow is a change for some targets.
+// A changeRow is one row of a Markdown table: a decision change and the targets
+// that it applies to.
 type changeRow struct {
 	*targetDiff
 	*policydiff.Change
 	command string
 }
 
-// writeMarkdown writes the comment on a change: who gains access first, then who loses it, then what else there is to know.
+// writeMarkdown writes the diff as a pull request comment. It lists the
+// requests that gain access first, then those that lose access, and then the
+// remaining changes and notes.
 func (r *diffRun) writeMarkdown(w io.Writer, found []*targetDiff) {
 	var gains, losses, others []changeRow
 	for _, d := range found {
@@ -87,7 +91,8 @@ func writeChangeTable(w io.Writer, title string, rows []changeRow) {
 		if q.Source != "" {
 			client = markdownCode(client)
 		}
-		q.Source = "" // The client has its own column; all other conditions stay.
+		// The client has its own column; all other conditions stay.
+		q.Source = ""
 		request := strings.Replace(q.String(), " from a client without an identity", "", 1)
 		more := ""
 		if n := len(row.Targets) - 1; n > 0 {
@@ -107,7 +112,8 @@ func writeChangeTable(w io.Writer, title string, rows []changeRow) {
 	fmt.Fprint(w, "\n</details>\n")
 }
 
-// code is text that Markdown shows as it is, also in a table.
+// markdownCode formats text as a Markdown code span that is safe to use in a
+// table cell.
 func markdownCode(text string) string {
 	text = strings.Map(func(r rune) rune {
 		if r < ' ' {
@@ -125,14 +131,17 @@ func markdownCode(text string) string {
 	return fence + strings.ReplaceAll(text, "|", `\|`) + fence
 }
 
-// plainMarkdown keeps text from being taken for markup, a link, or a mention of somebody.
+// escapeMarkdown escapes text so that it is not rendered as markup, a link or a
+// user mention.
 func escapeMarkdown(text string) string {
 	var b strings.Builder
 	for _, c := range text {
 		switch {
 		case c < ' ':
 			c = ' '
-		case c == '@': // not even with a backslash before it does GitHub leave alone whoever has the name
+		case c == '@':
+			// GitHub notifies the mentioned user even if a backslash precedes
+			// the @.
 			b.WriteString("&#64;")
 			continue
 		case strings.ContainsRune("\\`*_{}[]<>#|~!&", c):

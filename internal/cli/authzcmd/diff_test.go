@@ -11,7 +11,8 @@ import (
 	"testing"
 )
 
-// ask runs waypoint authz, and returns what it prints and its exit code.
+// runForStdout runs "waypoint authz" with args and returns its standard output
+// and exit code. It logs any error.
 func runForStdout(t *testing.T, args ...string) (string, int) {
 	t.Helper()
 	var out, rest bytes.Buffer
@@ -32,7 +33,9 @@ func runForStdout(t *testing.T, args ...string) (string, int) {
 	return out.String(), exitError
 }
 
-// What diff says of a request, check says too, on both sides: the commands that it prints can be pasted.
+// TestDiffAgreesWithCheck verifies that check confirms the old and the new
+// decision of every change that diff reports, so that the printed commands
+// reproduce the changes.
 func TestDiffAgreesWithCheck(t *testing.T) {
 	t.Chdir(t.TempDir())
 	write := func(name, text string) {
@@ -129,7 +132,8 @@ spec:
 	}
 }
 
-// A repository in several versions is compared version by version, and what is the same for several is told once.
+// TestDiffComparesEachVariant verifies that a repository with several variants
+// is compared variant by variant, and that identical changes are reported once.
 func TestDiffComparesEachVariant(t *testing.T) {
 	policy := func(name, client string) string {
 		return "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: " + name +
@@ -154,7 +158,8 @@ func TestDiffComparesEachVariant(t *testing.T) {
 		strings.Count(out, "### Gains access") != 1 {
 		t.Errorf("exit code %d: %s", code, out)
 	}
-	// Before the overlays came there was one version, which goes with each of them.
+	// An old input without overlays has one variant, which is compared with
+	// each new overlay.
 	out, code = runForStdout(t, "diff", filepath.Join(dir, "before", "base.yaml"), filepath.Join(dir, "after"))
 	if code != exitDenied || !strings.HasPrefix(out, "with prod:\n") || !strings.Contains(out, "\nwith test:\n") ||
 		!strings.Contains(out, "shop/own was added") {
@@ -162,7 +167,9 @@ func TestDiffComparesEachVariant(t *testing.T) {
 	}
 }
 
-// behindWaypoint is a Service whose pods let nobody in but its waypoint, and a client with a sidecar, which goes around that.
+// waypointMeshYAML defines a Service with a waypoint, and a sidecar client that
+// bypasses the waypoint. allowOnlyWaypointYAML adds a policy that allows only
+// the waypoint to connect to the Service's pods.
 const (
 	waypointMeshYAML = `
 apiVersion: v1
@@ -202,7 +209,9 @@ spec: {selector: {matchLabels: {app: cart}}, rules: [{from: [{source: {principal
 `
 )
 
-// A policy that lets in the waypoint alone changes nothing for whom it leads, and keeps out whoever goes around it.
+// TestDiffCoversClientsThatBypassWaypoint verifies that a policy that allows
+// only the waypoint changes nothing for clients that use the waypoint, but
+// denies clients that bypass it.
 func TestDiffCoversClientsThatBypassWaypoint(t *testing.T) {
 	dir := t.TempDir()
 	before, after := filepath.Join(dir, "before.yaml"), filepath.Join(dir, "after.yaml")

@@ -14,7 +14,7 @@ import (
 
 func (r *diffRun) writeText(w io.Writer, found []*targetDiff) {
 	changes, requests, truncated := 0, 0, false
-	edits := map[string]bool{} // whether it has an effect, for any target
+	edits := map[string]bool{} // true if the edit affects any target
 	var order []string
 	for _, d := range found {
 		if len(d.Changes) > 0 {
@@ -70,7 +70,9 @@ func (r *diffRun) writeText(w io.Writer, found []*targetDiff) {
 	}
 }
 
-// notCompared says what has changed and cannot show in any verdict: policies that are for nothing that the inputs have, and the keys and issuers of tokens.
+// notComparedNotes returns a message for each change that the comparison cannot
+// reflect. These are targets and files that were not evaluated, policies that
+// apply to no compared target, and RequestAuthentications.
 func (r *diffRun) notComparedNotes(found []*targetDiff) []string {
 	compared := map[string]bool{}
 	for _, d := range found {

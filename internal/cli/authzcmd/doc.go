@@ -1,6 +1,8 @@
-// Package authzcmd is the command waypoint authz: the policy library for people. One file per verb; what all of them share is
-// the input (input.go) and the exit codes (exit.go).
+// Package authzcmd implements "waypoint authz", the command-line interface to
+// the authorization policy library. Each subcommand has its own file. The
+// subcommands share the input flags (input.go) and the exit codes (exit.go).
 //
-// Verdicts and findings go to standard output; notes and errors to standard error. What is wrong with the input is told all at
-// once, with file, line and field.
+// Decisions and findings are written to standard output. Notes and errors are
+// written to standard error. All errors in the input are reported together,
+// each with its file, line and field.
 package authzcmd

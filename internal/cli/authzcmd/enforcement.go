@@ -9,24 +9,30 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// enforcement is who enforces a policy, and what is likely not meant.
+// An enforcement lists the proxies that enforce a policy, and the policy's
+// likely misconfigurations.
 type enforcement struct {
-	Namespace        string     `json:"namespace"`
-	Name             string     `json:"name"`
-	File             string     `json:"file,omitempty"`
-	Line             int        `json:"line,omitempty"`
-	Enforcers        []enforcer `json:"by"`             // empty: nobody
-	OmittedEnforcers int        `json:"more,omitempty"` // that By does not list: a policy of a big mesh has thousands
-	// Unknown is what the answer depends on and the input does not have.
+	Namespace string     `json:"namespace"`
+	Name      string     `json:"name"`
+	File      string     `json:"file,omitempty"`
+	Line      int        `json:"line,omitempty"`
+	Enforcers []enforcer `json:"by"` // empty if the policy is not enforced
+	// OmittedEnforcers is the number of proxies left out of Enforcers. A policy
+	// in a large mesh can have thousands.
+	OmittedEnforcers int `json:"more,omitempty"`
+	// MissingInput names the resources that determine where the policy is
+	// enforced but are not in the input.
 	MissingInput []string  `json:"unknown,omitempty"`
 	Pitfalls     []pitfall `json:"traps,omitempty"`
 }
 
 type enforcer struct {
-	Kind     string `json:"kind"`   // waypoint, ztunnel, sidecar or gateway
-	Name     string `json:"name"`   // of the gateway, or of the workload whose ztunnel or sidecar it is
-	Protects string `json:"guards"` // what is protected
-	SeesHTTP bool   `json:"http"`   // it sees HTTP attributes
+	Kind string `json:"kind"` // waypoint, ztunnel, sidecar or gateway
+	// Name is the name of the gateway, or of the workload that the ztunnel or
+	// sidecar serves.
+	Name     string `json:"name"`
+	Protects string `json:"guards"` // the protected resource
+	SeesHTTP bool   `json:"http"`   // the proxy sees HTTP attributes
 }
 
 type pitfall struct {
@@ -37,7 +43,8 @@ type pitfall struct {
 	Fix   string `json:"fix,omitempty"`
 }
 
-// enforcements asks for each policy of the input who enforces it.
+// enforcements returns, for each policy in the input, the proxies that enforce
+// it.
 func (s *evalContext) enforcements() []enforcement {
 	mesh := s.set.Mesh
 	mesh.Policies = s.set.IstioPolicies()
@@ -69,7 +76,8 @@ func (s *evalContext) enforcements() []enforcement {
 	return out
 }
 
-// locate finds the lines of what the traps are about.
+// setPitfallLines sets the line of each pitfall in e to the line of the policy
+// field that it refers to.
 func (e *enforcement) setPitfallLines(set *manifest.Set) {
 	for i := range e.Pitfalls {
 		if t := &e.Pitfalls[i]; t.Field != "" {
@@ -78,10 +86,13 @@ func (e *enforcement) setPitfallLines(set *manifest.Set) {
 	}
 }
 
-// manyEnforcers is how many are listed of a policy for all of a mesh.
+// maxListedEnforcers limits the number of proxies listed for one policy, such
+// as a mesh-wide policy.
 const maxListedEnforcers = 100
 
-// unknownName is an object, or the workloads of a namespace.
+// missingInputName describes o, a resource that is missing from the input. An
+// object without a name represents all workloads of its namespace or of the
+// mesh.
 func missingInputName(o istio.Object) string {
 	switch {
 	case o.Name == "" && o.Namespace == "":
@@ -92,7 +103,8 @@ func missingInputName(o istio.Object) string {
 	return o.String()
 }
 
-// writeEnforcement says who enforces the policies, save for those that have nothing to do with the target and are in order.
+// writeEnforcement writes where each policy is enforced. It omits policies that
+// are unrelated to the target and have no pitfalls.
 func writeEnforcement(w io.Writer, r *checkResult, set *manifest.Set) {
 	others := map[string]bool{}
 	for _, n := range r.NotEnforced {
@@ -134,13 +146,16 @@ func writeEnforcement(w io.Writer, r *checkResult, set *manifest.Set) {
 	unknown.write(w, title)
 }
 
-// openQuestions are the policies of which nothing is known, by what is missing: in a large set that is often the same for all.
+// unknownEnforcements groups the policies whose enforcing proxies are unknown
+// by the input that is missing. In a large set of policies, the same input is
+// often missing for all of them.
 type unknownEnforcements struct {
 	reasons          []string
 	policiesByReason map[string][]string
 }
 
-// take keeps a policy of which only is known what is missing.
+// addIfUnknown adds e to q if e has missing input and neither enforcers nor
+// pitfalls. It reports whether e was added.
 func (q *unknownEnforcements) addIfUnknown(e *enforcement) bool {
 	if len(e.Enforcers) > 0 || len(e.Pitfalls) > 0 || len(e.MissingInput) == 0 {
 		return false
@@ -156,7 +171,8 @@ func (q *unknownEnforcements) addIfUnknown(e *enforcement) bool {
 	return true
 }
 
-// write has a line for each thing that is missing, with a few of the policies.
+// write writes one line for each kind of missing input, naming a few of the
+// affected policies.
 func (q *unknownEnforcements) write(w io.Writer, title string) {
 	for _, cause := range q.reasons {
 		names := q.policiesByReason[cause]
@@ -168,10 +184,13 @@ func (q *unknownEnforcements) write(w io.Writer, title string) {
 	}
 }
 
-// listed is how many policies are named where all share what is said of them: enough to recognise which are meant.
+// maxListedItems is the number of items, such as policies or files, that a
+// message names before it summarizes the rest. It is enough for the user to
+// recognize the group.
 const maxListedItems = 5
 
-// who is a sentence.
+// describeEnforcers returns a description of the proxies that enforce the
+// policy, for the text output.
 func (e *enforcement) describeEnforcers() string {
 	var parts []string
 	for _, by := range e.Enforcers {

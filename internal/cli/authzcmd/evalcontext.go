@@ -15,31 +15,36 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// subject is what a request is decided with: the policies that apply to a target, or a filter chain as it was dumped.
+// An evalContext holds the configuration that a request is evaluated against at
+// one proxy. That is either the compiled policies of a target or a filter chain
+// from a config_dump.
 type evalContext struct {
-	set               *manifest.Set
-	chain             authz.Chain
-	tcp               bool
-	port              uint16 // that is dialled: what was asked for, else the Service's only one, else 0
+	set   *manifest.Set
+	chain authz.Chain
+	tcp   bool
+	// port is the destination port: the one that the user specified, or else
+	// the Service's only port, or else 0.
+	port              uint16
 	pathOptions       pathnorm.Options
-	pathNormalization string           // name of paths
-	target            *manifest.Target // nil for a dumped chain
-	rules             *istio.Rules     // nil for a dumped chain
-	dumpedChain       *manifest.Chain  // nil for policies
+	pathNormalization string           // the mode name of pathOptions
+	target            *manifest.Target // nil for a config_dump chain
+	rules             *istio.Rules     // nil for a config_dump chain
+	dumpedChain       *manifest.Chain  // nil when evaluating policies
 	notes             []string
-	// dialled is the port of the Service that was asked for; 0 if it need not be looked at.
+	// requestedPort is the Service port that the request is sent to, which is
+	// checked against the Service's ports. It is 0 if no check is needed.
 	requestedPort uint16
-	// unguarded says that no proxy looks at the request.
+	// unenforced is true if no proxy evaluates the request.
 	unenforced bool
 }
 
-// subjectFlags are the flags that choose it.
+// evalFlags holds the flags that determine an evalContext.
 type evalFlags struct {
 	targetFlags
 	chainName         string
 	pathNormalization string
 	pods              string
-	isHTTP            bool // the request is an HTTP one for sure
+	isHTTP            bool // the user passed an HTTP-only flag
 }
 
 func (f *evalFlags) register(cmd *cobra.Command) {
@@ -49,7 +54,7 @@ func (f *evalFlags) register(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.pods, "pods", "", podsHelp)
 }
 
-// podMode reads --pods.
+// podMode returns the data plane mode that --pods selects.
 func (f *evalFlags) podMode() (istio.Mode, error) {
 	switch f.pods {
 	case "":
@@ -62,8 +67,10 @@ func (f *evalFlags) podMode() (istio.Mode, error) {
 	return 0, fmt.Errorf("invalid --pods %q: must be ambient or sidecar", f.pods)
 }
 
-// find picks the filter chain of a config_dump, or all of one name: sidecars have one for connections with TLS, and one for those without. Port is the port
-// that is asked for, 0 if it does not matter.
+// dumpedChainContexts returns an evalContext for the selected filter chain of a
+// config_dump. It returns several if chains share the name, as in a sidecar,
+// which has one chain for TLS and one for plaintext. The port is the request's
+// destination port, or 0 for any port.
 func (f *evalFlags) dumpedChainContexts(set *manifest.Set, port uint16) ([]*evalContext, error) {
 	if len(set.Chains) == 0 {
 		return nil, errors.New("--chain requires an Envoy config_dump or the output of \"istioctl proxy-config " +
@@ -84,7 +91,8 @@ func (f *evalFlags) dumpedChainContexts(set *manifest.Set, port uint16) ([]*eval
 	return out, nil
 }
 
-// normalize does as --path-normalization says.
+// applyNormalizationFlag overrides the path normalization of s if
+// --path-normalization is set.
 func (f *evalFlags) applyNormalizationFlag(s *evalContext) (err error) {
 	if f.pathNormalization != "" {
 		s.pathNormalization = strings.ToUpper(f.pathNormalization)
@@ -95,7 +103,9 @@ func (f *evalFlags) applyNormalizationFlag(s *evalContext) (err error) {
 	return nil
 }
 
-// compile makes of policies what the target decides with.
+// compilePolicies compiles policies into the authorization chain of s's target
+// and sets the path normalization of s. It also validates the
+// RequestAuthentications.
 func (f *evalFlags) compilePolicies(s *evalContext, policies []istio.Policy) error {
 	s.pathNormalization = s.set.PathNormalization()
 	var err error
@@ -120,12 +130,13 @@ func (f *evalFlags) compilePolicies(s *evalContext, policies []istio.Policy) err
 	return err
 }
 
-// atZtunnel tells whether it is a ztunnel that decides.
+// isZtunnel reports whether the proxy that evaluates the request is a ztunnel.
 func (s *evalContext) isZtunnel() bool {
 	return s.target != nil && s.target.Workload != nil && s.target.Workload.Mode == istio.Ambient
 }
 
-// normalization is the mode that is asked for, else MeshConfig's.
+// normalizationOptions returns the path normalization options for the named
+// mode, or those of the MeshConfig in set if mode is empty.
 func normalizationOptions(set *manifest.Set, mode string) (pathnorm.Options, error) {
 	if mode == "" {
 		return manifest.ParseNormalization(set.PathNormalization())
@@ -153,7 +164,8 @@ func (f *evalFlags) loadDumpedChain(s *evalContext, c *manifest.Chain) (err erro
 	return err
 }
 
-// isHarmless knows the filters that refuse no request for reasons of authorization.
+// isNonAuthzFilter reports whether filterType is a filter that is known never
+// to deny a request for authorization reasons.
 func isNonAuthzFilter(filterType string) bool {
 	return slices.ContainsFunc([]string{
 		".HttpConnectionManager", ".tcp_proxy.v3.TcpProxy", ".router.v3.Router", ".cors.v3.Cors", ".fault.v3.HTTPFault",
@@ -175,10 +187,13 @@ func normalizationModeName(o pathnorm.Options) string {
 
 var normalizationModes = []string{"NONE", "BASE", "MERGE_SLASHES", "DECODE_AND_MERGE_SLASHES"}
 
-// placed is a chain with its place, which tells apart those of one name.
+// chainWithLocation returns the name of c followed by its location in the
+// input, which distinguishes chains that have the same name.
 func chainWithLocation(c *manifest.Chain) string { return fmt.Sprintf("%s (%s)", c, c.Place) }
 
-// pick finds the chain that is asked for, or several that have the same name.
+// selectChains returns the filter chain that the flags and port select, or
+// several chains if they share a name. It returns an error if no chain matches
+// or if the matching chains have different names.
 func (f *evalFlags) selectChains(set *manifest.Set, port uint16) ([]*manifest.Chain, error) {
 	var exact, fit []*manifest.Chain
 	for i := range set.Chains {
@@ -222,7 +237,9 @@ func ambiguousChainError(names []string) error {
 	return fmt.Errorf("several filter chains match; choose one with --chain:\n  %s", strings.Join(names, "\n  "))
 }
 
-// fits compares with the name that istiod gives a chain, inbound-vip|<port>|<http or tcp>|<host>.
+// matchesChain reports whether c can serve the request's protocol, port and
+// target. It relies on istiod's chain names, which have the form
+// inbound-vip|<port>|<http or tcp>|<host>.
 func (f *evalFlags) matchesChain(c *manifest.Chain, port uint16) bool {
 	if f.TCP && c.HTTP || f.isHTTP && !c.HTTP {
 		return false

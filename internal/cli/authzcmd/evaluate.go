@@ -19,14 +19,17 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/complete"
 )
 
-// question is what check and explain have in common: the input, what to decide for, and what is asked.
+// A checkRun holds the flags and state of one run of "waypoint authz check" or
+// "waypoint authz explain": the input, the target and the request to evaluate.
 type checkRun struct {
 	inputFlags
 	evalFlags
 	requestFlags
-	output         string
-	nearestRules   int  // rules to explain in each step, 0 for all
-	nearestFlagSet bool // nearest was asked for, and so counts for small sets too
+	output       string
+	nearestRules int // rules to explain per action; 0 for all
+	// nearestFlagSet is true if the user passed --nearest, which then also
+	// limits actions with few rules.
+	nearestFlagSet bool
 	set            *manifest.Set
 	evalCtx        *evalContext
 }
@@ -42,13 +45,15 @@ func (q *checkRun) register(c *cobra.Command) {
 			"best matches first; 0 shows all. Without this flag, an action with up to 20 rules is shown in full")
 }
 
-// A step with more rules than anybody would read is cut down to a few.
+// By default, the explanation of an action with more than maxRulesShownInFull
+// rules shows only the defaultNearestRules closest ones.
 const (
 	maxRulesShownInFull = 20 // about two screens
 	defaultNearestRules = 5
 )
 
-// rulesShown is how many rules of a step to give reasons for.
+// rulesToExplain returns the maximum number of rules to explain for each
+// action.
 func (q *checkRun) rulesToExplain() int {
 	maxRules := 0
 	for i := range q.evalCtx.chain {
@@ -60,7 +65,8 @@ func (q *checkRun) rulesToExplain() int {
 	return q.nearestRules
 }
 
-// answer reads the input and decides. The outcomes are those of all ways that the request may take, of which the result is the sum.
+// evaluate loads the input and evaluates the request. It returns the merged
+// result and the decision for each path that the request may take.
 func (q *checkRun) evaluate(c *cobra.Command) (*checkResult, []pathDecision, error) {
 	if q.output != "text" && q.output != "json" {
 		return nil, nil, fmt.Errorf("invalid --output %q: must be text or json", q.output)
@@ -103,7 +109,9 @@ func (q *checkRun) evaluate(c *cobra.Command) (*checkResult, []pathDecision, err
 	return out, all, nil
 }
 
-// dumped asks a filter chain as it is. Of several that have one name the first speaks for all if they say the same.
+// evaluateDumpedChains evaluates the request against the selected filter chain
+// of a config_dump. If several chains have the same name, it returns the result
+// of the first, or an error if their decisions differ.
 func (q *checkRun) evaluateDumpedChains(c *cobra.Command) ([]pathDecision, error) {
 	subjects, err := q.dumpedChainContexts(q.set, q.Port)
 	if err != nil {
@@ -137,7 +145,8 @@ func (q *checkRun) evaluateDumpedChains(c *cobra.Command) ([]pathDecision, error
 
 const nulInPathReason = "the path contains a NUL byte, so the request is rejected before policies are evaluated"
 
-// newResult returns a result that has everything but the decision.
+// newResult returns a result in which the target, the notes and the warnings
+// are set, but not the decision.
 func (q *checkRun) newResult() *checkResult {
 	s := q.evalCtx
 	out := &checkResult{Target: s.describeTarget(), Notes: s.notes, Warnings: q.requestWarnings()}
@@ -147,8 +156,9 @@ func (q *checkRun) newResult() *checkResult {
 	return out
 }
 
-// ask evaluates a chain that is not on a request path: one from a config_dump,
-// or the empty chain where no proxy enforces a policy.
+// evaluateChain evaluates a chain that is not on a request path: either a chain
+// from a config_dump, or the empty chain that is used when no proxy enforces a
+// policy.
 func (q *checkRun) evaluateChain(c *cobra.Command) (*checkResult, error) {
 	s, out := q.evalCtx, q.newResult()
 	rejected, err := q.authenticate(out)
@@ -170,7 +180,8 @@ func (q *checkRun) evaluateChain(c *cobra.Command) (*checkResult, error) {
 	return out, nil
 }
 
-// describe adds the chain's decision to a result, with its reasons and hints.
+// describeDecision evaluates request against the chain and adds the decision to
+// out, with its reasons and hints.
 func (q *checkRun) describeDecision(c *cobra.Command, out *checkResult, request *authz.Request) {
 	s := q.evalCtx
 	x := s.chain.ExplainTop(request, q.rulesToExplain())
@@ -194,10 +205,12 @@ func (out *checkResult) setRejected(status int, because string) {
 	out.Decision, out.Status, out.Reason = "DENY", status, because
 }
 
-// authenticate does the JWT filter's part. It reports whether the request was refused.
+// authenticate simulates the JWT filter and sets the request's claims. It
+// reports whether the filter would reject the request, in which case it records
+// the rejection in out.
 func (q *checkRun) authenticate(out *checkResult) (rejected bool, err error) {
 	var rules []jwtsim.Rule
-	if q.evalCtx.unenforced || q.evalCtx.isZtunnel() { // it sees no HTTP, and so no token
+	if q.evalCtx.unenforced || q.evalCtx.isZtunnel() { // no proxy here sees HTTP or tokens
 		q.Claims = nil
 		return false, nil
 	}
@@ -207,7 +220,7 @@ func (q *checkRun) authenticate(out *checkResult) (rejected bool, err error) {
 	if q.token == "" {
 		if q.token, err = jwtsim.Extract(&q.Query, rules); err != nil {
 			out.setRejected(401, err.Error()+"; the request is rejected before policies are evaluated")
-			return true, nil //nolint:nilerr // it is the answer
+			return true, nil //nolint:nilerr // a rejection is a result, not an error
 		}
 	}
 	if q.token == "" {
@@ -293,7 +306,8 @@ func (q *checkRun) describeRequest(r *authz.Request) requestInfo {
 	return i
 }
 
-// fill says what the chain decided.
+// fillDecision copies the chain's decision from x into out, along with the
+// policies that caused it.
 func (s *evalContext) fillDecision(out *checkResult, x *authz.ChainExplanation) {
 	v := &x.Verdict
 	out.Decision, out.Details = "ALLOW", v.Details
@@ -308,7 +322,9 @@ func (s *evalContext) fillDecision(out *checkResult, x *authz.ChainExplanation) 
 	}
 	if c := v.Custom; c != nil {
 		out.CustomPolicy = s.newPolicyRef(c.Policy, c.Source, "CUSTOM")
-		for _, stage := range x.Stages { // rules of istiod before 1.30 do not name the provider; the stage may
+		// Before istiod 1.30, rule names do not include the provider, but the
+		// stage may.
+		for _, stage := range x.Stages {
 			if out.CustomPolicy.Provider == "" && stage.Provider != "" && stage.Shadow != nil &&
 				stage.Shadow.Decision.Policy == c.Policy {
 				out.CustomPolicy.Provider = stage.Provider
@@ -378,7 +394,8 @@ func (s *evalContext) newRuleResult(p *authz.PolicyExplanation) ruleResult {
 	}
 }
 
-// unknownPort says that a Service does not have the port.
+// unknownPortNotes returns a note if the target is a Service in the input that
+// does not have the given port.
 func (s *evalContext) unknownPortNotes(port uint16) []string {
 	if _, known := s.set.Port(s.target.Object, port); known {
 		return nil
@@ -394,7 +411,9 @@ func (s *evalContext) unknownPortNotes(port uint16) []string {
 	return nil
 }
 
-// missing names the attributes that policies ask about and that were not given.
+// missingAttributeNotes returns a note that lists the request attributes that
+// the policies use but the user did not specify. It returns nil if there are
+// none.
 func (q *checkRun) missingAttributeNotes(c *cobra.Command, x *authz.ChainExplanation) []string {
 	var names, flags []string
 	unknown := false
@@ -428,7 +447,9 @@ func (q *checkRun) missingAttributeNotes(c *cobra.Command, x *authz.ChainExplana
 	return []string{text}
 }
 
-// otherTargets names what the policies of the input are for, for who mistyped a name.
+// otherTargetExamples returns a phrase that lists other targets of the input's
+// policies, to help a user who mistyped the target. It returns "" if there are
+// none.
 func (s *evalContext) otherTargetExamples() string {
 	var names []string
 	for _, o := range s.set.CandidateTargets() {
@@ -445,7 +466,8 @@ func (s *evalContext) otherTargetExamples() string {
 	return ", such as " + strings.Join(names, ", ")
 }
 
-// policyName is a policy with its place.
+// describePolicy returns the name of a policy, followed by its file and line if
+// the policy is in the input.
 func (s *evalContext) describePolicy(namespace, name string) string {
 	text := "policy " + namespace + "/" + name
 	if p := s.set.Policy(namespace, name); p != nil {

@@ -15,25 +15,34 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// asked is a proxy that was asked, with what it said.
+// A proxyDecision is the result of evaluating a request at one proxy.
 type proxyDecision struct {
 	*checkResult
-	run   checkRun         // what the proxy sees
-	proxy *proxypath.Proxy // nil for a dumped chain, and where nobody enforces anything
+	run checkRun // the request as this proxy sees it
+	// proxy is nil for a filter chain from a config_dump, and when no proxy
+	// enforces any policy.
+	proxy *proxypath.Proxy
 }
 
-// answered is the answer of one way. All of its proxies are asked, also those after a refusal, which the request does not reach.
+// A pathDecision is the result of evaluating a request along one sequence of
+// proxies. It includes every proxy on the path, even those after a denial,
+// which the request would not reach.
 type pathDecision struct {
-	condition    string
-	variesByPod  bool // it is one of several that are all true, for different pods
-	proxies      []*proxyDecision
-	deciderIndex int // which of them gives the verdict
+	condition string
+	// variesByPod is true if this is one of several paths that all exist, each
+	// for different pods.
+	variesByPod bool
+	proxies     []*proxyDecision
+	// deciderIndex is the index in proxies of the proxy that makes the
+	// decision.
+	deciderIndex int
 }
 
 func (o *pathDecision) decidingProxy() *proxyDecision { return o.proxies[o.deciderIndex] }
 
-// ways evaluates the request with way.Judge, like the other subcommands, and
-// describes what each proxy on each possible path decides.
+// evaluatePaths evaluates the request with proxypath.Evaluator, like the other
+// subcommands. It returns the merged result and the decision of each proxy on
+// each possible path.
 func (q *checkRun) evaluatePaths(c *cobra.Command) (*checkResult, []pathDecision, error) {
 	pods, err := q.podMode()
 	if err != nil {
@@ -88,8 +97,12 @@ func (q *checkRun) evaluatePaths(c *cobra.Command) (*checkResult, []pathDecision
 	return mergeDecisions(all, decision == proxypath.Depends), all, nil
 }
 
-// rewritten says what becomes of the request if it comes through a gateway whose routes change its path or host. A client that is known is no such gateway,
-// or its requests are changed already.
+// gatewayRewriteNotes returns a note for each gateway route to destination that
+// rewrites the request's path or host. Each note states the decision for the
+// rewritten request.
+//
+// It returns no notes if the user specified a client. That client either is not
+// such a gateway, or its requests have already been rewritten.
 func (q *checkRun) gatewayRewriteNotes(c *cobra.Command, destination istio.Object) ([]string, error) {
 	if q.Source != "" || q.Query.TCP {
 		return nil, nil
@@ -113,8 +126,9 @@ func (q *checkRun) gatewayRewriteNotes(c *cobra.Command, destination istio.Objec
 	return out, nil
 }
 
-// prepare collects what is needed to describe a proxy's decision. For the first
-// proxy it compiles all policies of the input, so that all errors are reported.
+// newProxyDecision compiles the policies of proxy p and collects the
+// information needed to describe its decision. For the first proxy it compiles
+// all policies in the input, so that all errors are reported.
 func (q *checkRun) newProxyDecision(plan *proxypath.Plan, p *proxypath.Proxy, first bool) (*proxyDecision, error) {
 	a := &proxyDecision{run: *q, proxy: p}
 	s := &evalContext{set: q.set, target: &p.Target, tcp: p.Target.TCP || p.Enforcer == istio.ByZtunnel, port: p.Port}
@@ -135,7 +149,8 @@ func (q *checkRun) newProxyDecision(plan *proxypath.Plan, p *proxypath.Proxy, fi
 	return a, nil
 }
 
-// admit validates the token that the user passed, and sets the request's claims.
+// authenticateRequest validates the JWT that the user passed and stores its
+// claims in seen. It returns the reason if the proxy would reject the token.
 func (a *proxyDecision) authenticateRequest(seen *query.Query) (rejection string, err error) {
 	rejected, err := a.run.authenticate(a.checkResult)
 	if seen.Claims = a.run.Claims; rejected {
@@ -144,7 +159,8 @@ func (a *proxyDecision) authenticateRequest(seen *query.Query) (rejection string
 	return "", err
 }
 
-// describe fills in the result from what the proxy decided.
+// recordDecision fills in a's result from the outcome of evaluating the request
+// at its proxy.
 func (a *proxyDecision) recordDecision(c *cobra.Command, evaluated *proxypath.ProxyResult) {
 	p := evaluated.Proxy
 	request, err := a.run.Request(a.run.evalCtx.pathOptions)
@@ -175,7 +191,8 @@ func (a *proxyDecision) recordDecision(c *cobra.Command, evaluated *proxypath.Pr
 	}
 }
 
-// atZtunnel says how a refusal of a ztunnel shows.
+// describeZtunnelDenial sets the log message and the HTTP status that result
+// when the ztunnel p denies a connection.
 func (a *proxyDecision) describeZtunnelDenial(p *proxypath.Proxy) {
 	a.Details = "connection closed due to policy rejection: allow policies exist, but none allowed"
 	if a.Policy != nil {
@@ -183,11 +200,13 @@ func (a *proxyDecision) describeZtunnelDenial(p *proxypath.Proxy) {
 			"/" + a.Policy.Name
 	}
 	if p.WaypointIdentity != "" && !p.Target.TCP {
-		a.Status = 503 // the waypoint's, which finds no way on
+		a.Status = 503 // the waypoint cannot connect upstream
 	}
 }
 
-// nobody is the answer where no proxy has any policy. What is wrong with the input is told all the same.
+// evaluateUnenforced returns the decision for a request that passes no proxy
+// with policies. It still compiles the policies, so that errors in the input
+// are reported.
 func (q *checkRun) evaluateUnenforced(plan *proxypath.Plan) (*proxyDecision, error) {
 	t := manifest.Target{
 		Object: plan.Destination, Target: istio.Target{
@@ -206,7 +225,9 @@ func (q *checkRun) evaluateUnenforced(plan *proxypath.Plan) (*proxyDecision, err
 	return a, err
 }
 
-// spokesman is the way that tells most where all say the same: the first on which there are policies.
+// representativePath returns the most informative of several paths that have
+// the same decision. That is the first path whose deciding proxy has policies,
+// or else the first path.
 func representativePath(all []pathDecision) *pathDecision {
 	for i := range all {
 		if len(all[i].decidingProxy().run.evalCtx.chain) > 0 {
@@ -216,8 +237,8 @@ func representativePath(all []pathDecision) *pathDecision {
 	return &all[0]
 }
 
-// one combines the results of all possible paths. If they differ, the verdict is
-// DEPENDS.
+// mergeDecisions combines the results of all possible paths into one. If differ
+// is true, the paths disagree and the decision is DEPENDS.
 func mergeDecisions(all []pathDecision, differ bool) *checkResult {
 	path := representativePath(all)
 	first := path.decidingProxy()

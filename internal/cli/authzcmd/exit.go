@@ -6,22 +6,25 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// Exit codes of all verbs.
+// These are the exit codes of all authz subcommands.
 const (
 	exitOK     = 0
-	exitDenied = 1 // denied, a failed case, a difference, a finding
-	exitError  = 2 // nothing could be said
+	exitDenied = 1 // denial, failed case, change or finding
+	exitError  = 2 // no result could be determined
 )
 
-// exit ends the command with a code after it has said all there is to say.
+// An exitStatus is an error that makes the process exit with that code without
+// printing a message. A subcommand returns it after printing its own output.
 type exitStatus int
 
 func (e exitStatus) Error() string { return fmt.Sprintf("exit %d", int(e)) }
 
-// ExitCode is the code that the process ends with.
+// ExitCode returns the code that the process exits with.
 func (e exitStatus) ExitCode() int { return int(e) }
 
-// Owns tells whether a command is one of this package, of which errors end with code 2: also those that cobra finds in flags.
+// Owns reports whether c is "waypoint authz" or one of its subcommands. Any
+// error from these commands exits with code 2, including the flag errors that
+// cobra reports.
 func Owns(c *cobra.Command) bool {
 	for ; c != nil; c = c.Parent() {
 		if c.Name() == "authz" && c.HasParent() && !c.Parent().HasParent() {

@@ -47,7 +47,9 @@ denied, 2 on an error or if the input is not enough to decide.`,
 	return c
 }
 
-// explain adds the reasons to a result.
+// addExplanation adds the details that only "waypoint authz explain" reports to
+// out: the rule-by-rule results, the policies that do not apply, and where each
+// policy is enforced.
 func addExplanation(out *checkResult, all []pathDecision) error {
 	for i := range all {
 		o := &all[i]
@@ -79,7 +81,9 @@ func addExplanation(out *checkResult, all []pathDecision) error {
 	if first.rules != nil {
 		out.Enforcement = first.enforcements()
 		for i := range out.Enforcement {
-			if all[0].proxies[0].run.output == "json" { // text has few of them
+			// The text output shows few entries, and looks up their lines when
+			// it prints them.
+			if all[0].proxies[0].run.output == "json" {
 				out.Enforcement[i].setPitfallLines(first.set)
 			}
 		}
@@ -87,7 +91,9 @@ func addExplanation(out *checkResult, all []pathDecision) error {
 	return nil
 }
 
-// explain adds what each step of a proxy says.
+// explainStages evaluates the request at a's proxy and sets a.Stages to the
+// result of each stage. It does nothing if the request is rejected before
+// policies are evaluated.
 func (a *proxyDecision) explainStages() error {
 	if a.Status == 400 || a.Status == 401 || a.proxy != nil && a.proxy.Rejection != "" {
 		return nil
@@ -103,7 +109,8 @@ func (a *proxyDecision) explainStages() error {
 	return nil
 }
 
-// passed is the way in JSON.
+// proxyResults returns the result at each proxy on the path, for the JSON
+// output.
 func (o *pathDecision) proxyResults() []proxyResult {
 	var out []proxyResult
 	for _, a := range o.proxies {
@@ -116,7 +123,8 @@ func (o *pathDecision) proxyResults() []proxyResult {
 	return out
 }
 
-// stages are the one or two steps of a filter: dry run, then enforced.
+// stageResults returns the results of filter i of the chain: first that of its
+// shadow rules and then that of its enforced rules, where present.
 func (s *evalContext) stageResults(x *authz.ChainExplanation, i int) []stageResult {
 	in := &x.Stages[i]
 	var out []stageResult
@@ -169,8 +177,8 @@ func stageOutcome(r *stageResult, e *authz.Explanation) string {
 	return text
 }
 
-// effect describes what a step does with a request. The verb is "is", or
-// "would be" for a dry run.
+// stageEffect describes the effect of a stage on a request. The verb is "is",
+// or "would be" for a dry run.
 func stageEffect(allowed bool, action, verb string) string {
 	switch {
 	case !allowed:
@@ -190,7 +198,7 @@ func writeExplain(w io.Writer, r *checkResult, all []pathDecision) {
 	} else if r.Details != "" {
 		fmt.Fprintf(w, "  The connection is closed. %s\n", formatDetails(r.Details))
 	}
-	if len(all) > 1 && r.Decision != decisionDepends { // the others say the same
+	if len(all) > 1 && r.Decision != decisionDepends { // all paths have the same decision
 		all = []pathDecision{*representativePath(all)}
 	}
 	for i := range all {
@@ -203,7 +211,8 @@ func writeExplain(w io.Writer, r *checkResult, all []pathDecision) {
 	writeEnforcement(w, r, all[0].proxies[0].run.set)
 }
 
-// write has a part for each proxy that has policies, and for the first.
+// write writes a section for the first proxy on the path and for each later
+// proxy that has policies.
 func (o *pathDecision) write(w io.Writer) {
 	denied := false
 	for i, a := range o.proxies {
@@ -228,7 +237,8 @@ func (o *pathDecision) write(w io.Writer) {
 	}
 }
 
-// writeNotEnforced lists what does not count for the target; policies for other targets by their number.
+// writeNotEnforced lists the policies that do not apply to the target. Policies
+// for other targets are only counted.
 func writeNotEnforced(w io.Writer, r *checkResult) {
 	others, count := 0, map[string]int{}
 	title := "\nPolicies that do not apply\n"
@@ -275,7 +285,8 @@ func (i *targetInfo) describe() string {
 	return s + " (" + i.Protocol + ")"
 }
 
-// lines are the request, attribute by attribute.
+// attributeRows returns the name and value of each request attribute to
+// display.
 func (i *requestInfo) attributeRows() [][2]string {
 	var out [][2]string
 	add := func(name, value string) {

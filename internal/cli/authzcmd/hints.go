@@ -10,7 +10,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/reasontext"
 )
 
-// hints look for conditions that do not hold by a hair, where the policy probably means more than it says.
+// nearMissHints returns a warning for each condition in x that narrowly fails
+// to match, for example because of a port in the host or the case of a method.
+// The policy's author probably intended such a request to match.
 func nearMissHints(x *authz.ChainExplanation) []string {
 	var out []string
 	seen := map[string]bool{}

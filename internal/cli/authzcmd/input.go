@@ -14,17 +14,25 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/kustomize"
 )
 
-// input is the flags that say what to read.
+// inputFlags holds the flags that select the manifests to read.
 type inputFlags struct {
 	files           []string
 	namespace       string
 	excludePatterns []string
-	matchedExcludes []string // those of exclude that have left something out
+	// matchedExcludes lists the patterns in excludePatterns that matched at
+	// least one file or directory.
+	matchedExcludes []string
 	verbose         bool
-	quiet           bool // the command decides which skipped files to warn about
-	variant         string
-	buildOverlays   bool            // each that patches policies is a version
-	cache           *manifest.Cache // for a command that reads more than one input; nil for none
+	// quiet suppresses the warnings about skipped files, for commands that
+	// report those files themselves.
+	quiet   bool
+	variant string
+	// buildOverlays makes each kustomize overlay that patches policies a
+	// separate variant.
+	buildOverlays bool
+	// cache is shared between the inputs of a command that reads more than one.
+	// It may be nil.
+	cache *manifest.Cache
 }
 
 func (in *inputFlags) register(c *cobra.Command) {
@@ -40,11 +48,13 @@ func (in *inputFlags) register(c *cobra.Command) {
 	f.BoolVarP(&in.verbose, "verbose", "v", false, "also list the files and resources that were ignored")
 }
 
-// also takes arguments that are no flags as further files, so that "lint policies/" and what a shell makes of "-f policies/*.yaml"
-// mean what they look like.
+// addFileArgs treats positional arguments as additional input files. This makes
+// both "lint policies/" and the shell expansion of "-f policies/*.yaml" work as
+// expected.
 func (in *inputFlags) addFileArgs(args []string) { in.files = append(in.files, args...) }
 
-// noPolicies says that a verb that needs policies has none, and where they would come from.
+// noPoliciesError returns the error for a subcommand that needs policies when
+// set has none. The error explains the likely cause.
 func noPoliciesError(set *manifest.Set, subcommand string) error {
 	if len(set.Chains) > 0 {
 		return fmt.Errorf("%s requires AuthorizationPolicy resources, but the input contains Envoy filter chains; "+
@@ -56,7 +66,9 @@ func noPoliciesError(set *manifest.Set, subcommand string) error {
 	return errors.New("no AuthorizationPolicy found in the input (use -v to list what was ignored)")
 }
 
-// load reads the input, and with -v says what of it was passed over. Objects in several versions are an error unless one is chosen.
+// load reads the input as a single set of resources. With -v, it lists the
+// files and resources that were ignored. It returns an error if the input has
+// several variants and --variant does not choose one.
 func (in *inputFlags) load(cmd *cobra.Command) (*manifest.Set, error) {
 	all, err := in.loadVariants(cmd)
 	if err != nil {
@@ -73,7 +85,8 @@ func (in *inputFlags) load(cmd *cobra.Command) (*manifest.Set, error) {
 	return all[0].Set, nil
 }
 
-// versions reads the input: one set for each version of its objects.
+// loadVariants reads the input and returns one set of resources for each
+// variant (overlay or environment).
 func (in *inputFlags) loadVariants(cmd *cobra.Command) ([]manifest.Variant, error) {
 	if len(in.files) == 0 {
 		return nil, errors.New("no input: specify files or directories with -f")
@@ -96,7 +109,9 @@ func (in *inputFlags) loadVariants(cmd *cobra.Command) ([]manifest.Variant, erro
 	return all, nil
 }
 
-// told says what was made of the input.
+// printInputWarnings writes notes and warnings to standard error about the
+// parts of the input that were skipped, duplicated or read without their
+// kustomization. It also records the --exclude patterns that matched.
 func (in *inputFlags) printInputWarnings(cmd *cobra.Command, set *manifest.Set, others []manifest.Variant) {
 	in.matchedExcludes = append(in.matchedExcludes, set.MatchedExcludes...)
 	if set.OmittedCount > 0 && !in.verbose {
@@ -126,7 +141,8 @@ func (in *inputFlags) printInputWarnings(cmd *cobra.Command, set *manifest.Set, 
 	}
 }
 
-// loadAll is load where all input is read at once.
+// loadAndCheck is like load, but also returns an error if an --exclude pattern
+// matched nothing. Commands that have a single input use it.
 func (in *inputFlags) loadAndCheck(cmd *cobra.Command) (*manifest.Set, error) {
 	set, err := in.load(cmd)
 	if err != nil {
@@ -135,7 +151,8 @@ func (in *inputFlags) loadAndCheck(cmd *cobra.Command) (*manifest.Set, error) {
 	return set, in.checkExcludesMatched()
 }
 
-// misspelt returns an error for what is to be left out and is not there.
+// checkExcludesMatched returns an error if an --exclude pattern matched no file
+// or directory, which usually indicates a typo.
 func (in *inputFlags) checkExcludesMatched() error {
 	for _, pattern := range in.excludePatterns {
 		if !slices.Contains(in.matchedExcludes, pattern) {
@@ -145,7 +162,8 @@ func (in *inputFlags) checkExcludesMatched() error {
 	return nil
 }
 
-// explained says how many things are wrong, and of a folder how to do without some of its files.
+// annotateLoadError adds the number of errors to err if there are several. If
+// the input includes a directory, it may also add a hint about --exclude.
 func (in *inputFlags) annotateLoadError(err error) error {
 	var all manifest.Errors
 	if errors.As(err, &all) && len(all) > 1 {
@@ -162,7 +180,8 @@ func (in *inputFlags) annotateLoadError(err error) error {
 	return err
 }
 
-// twice warns of objects that have several versions.
+// warnDuplicates prints a warning for each resource that has conflicting
+// definitions in set.
 func (in *inputFlags) warnDuplicates(cmd *cobra.Command, set *manifest.Set) {
 	for i, t := range set.Conflicts {
 		if i == maxListedItems && !in.verbose {
@@ -174,11 +193,12 @@ func (in *inputFlags) warnDuplicates(cmd *cobra.Command, set *manifest.Set) {
 	}
 }
 
-// choice is the flags that say for which chain of which waypoint.
+// targetFlags holds the flags that select the target, its waypoint and the
+// protocol, along with the mesh settings to assume.
 type targetFlags struct {
 	manifest.TargetOptions
 	istioVersion string
-	cmd          *cobra.Command // whose standard error tells what was assumed
+	cmd          *cobra.Command // notes go to this command's stderr
 }
 
 func (c *targetFlags) register(cmd *cobra.Command) {
@@ -195,7 +215,8 @@ func (c *targetFlags) register(cmd *cobra.Command) {
 		"istiod version to emulate, such as 1.27 (default: the latest supported version)")
 }
 
-// read checks the flags.
+// parseIstioVersion parses --istio into c.Version. It prints a note if the
+// version is newer than all supported versions.
 func (c *targetFlags) parseIstioVersion() (err error) {
 	if c.Version, err = istio.ParseVersion(c.istioVersion); err != nil {
 		return fmt.Errorf("--istio: %w", err)
@@ -207,7 +228,8 @@ func (c *targetFlags) parseIstioVersion() (err error) {
 	return nil
 }
 
-// target finds the target, and tells what was assumed.
+// resolveTarget finds the selected target in set and prints a note for each
+// assumption that it makes.
 func (c *targetFlags) resolveTarget(cmd *cobra.Command, set *manifest.Set) (manifest.Target, error) {
 	t, err := set.Target(c.TargetOptions)
 	for _, note := range t.Notes {

@@ -14,7 +14,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/complete"
 )
 
-// lintRun is one run of waypoint authz lint.
+// A lintRun holds the flags of one run of "waypoint authz lint".
 type lintRun struct {
 	inputFlags
 	disabledRules []string
@@ -45,7 +45,9 @@ is invalid or has policies that could not be read.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			r.addFileArgs(args)
 			r.buildOverlays, r.quiet = true, true
-			reduceGCFrequency(390 << 20) // hooks and CI jobs run it beside others: with what is not on the heap it stays below 500 MB
+			// Hooks and CI jobs run lint alongside other tools. This limit
+			// keeps the process below 500 MB, including non-heap memory.
+			reduceGCFrequency(390 << 20)
 			return r.run(cmd)
 		},
 	}
@@ -108,7 +110,8 @@ func (r *lintRun) run(cmd *cobra.Command) error {
 	return nil
 }
 
-// findings are those of all versions of the input's objects, each once.
+// collectFindings lints every variant of the input and returns the findings
+// without duplicates.
 func (r *lintRun) collectFindings(cmd *cobra.Command) ([]lint.Finding, error) {
 	all, err := r.loadVariants(cmd)
 	if err != nil {
@@ -117,7 +120,8 @@ func (r *lintRun) collectFindings(cmd *cobra.Command) ([]lint.Finding, error) {
 	if err := r.checkExcludesMatched(); err != nil {
 		return nil, err
 	}
-	// Input that may have policies becomes a finding instead.
+	// Warn only about skipped files that are unrelated to policies. The other
+	// skipped files become findings.
 	r.warnSkipped(cmd, slices.DeleteFunc(slices.Clone(all[0].Skipped), func(k manifest.SkippedInput) bool {
 		return k.Impact != manifest.ImpactNone
 	}))

@@ -15,14 +15,17 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/lint"
 )
 
-// The forms of findings for the places where changes are reviewed. All of them name a file by its path from the folder in which the command runs, which has
-// to be the root of the repository for a review to find it.
+// This file writes lint findings in the formats of code review tools. All
+// formats name a file by its path relative to the working directory, so the
+// command must run in the root of the repository for the tools to find the
+// file.
 
-// aboutLint is the page that explains the rules.
+// lintRulesURL is the documentation page that explains the lint rules.
 const lintRulesURL = "https://github.com/gowaypoint/gowaypoint/blob/main/docs/reference/policy-lint-rules.md"
 
-// sarif is a log of the Static Analysis Results Interchange Format, version 2.1.0, as far as it is written here:
-// https://docs.oasis-open.org/sarif/sarif/v2.1.0/sarif-v2.1.0.html
+// A sarifLog is a log in the Static Analysis Results Interchange Format
+// (SARIF), version 2.1.0. It has only the fields that this package writes. See
+// https://docs.oasis-open.org/sarif/sarif/v2.1.0/sarif-v2.1.0.html.
 type sarifLog struct {
 	Schema  string     `json:"$schema"`
 	Version string     `json:"version"`
@@ -62,7 +65,7 @@ type sarifResult struct {
 	Level     string          `json:"level"`
 	Message   sarifText       `json:"message"`
 	Locations []sarifLocation `json:"locations"`
-	// PartialFingerprints say which finding it is when its line has moved.
+	// PartialFingerprints identify the finding even if its line number changes.
 	PartialFingerprints map[string]string `json:"partialFingerprints"`
 }
 
@@ -77,7 +80,8 @@ type sarifLocation struct {
 	} `json:"physicalLocation"`
 }
 
-// levels are the words of SARIF and of GitHub's annotations for a severity.
+// severityNames maps each lint severity to its name in SARIF, GitHub
+// annotations and GitLab Code Quality reports.
 var severityNames = map[lint.Severity]struct{ sarif, github, gitlab string }{
 	lint.Error: {"error", "error", "critical"}, lint.Warning: {"warning", "warning", "major"},
 	lint.Info: {"note", "notice", "info"},
@@ -114,22 +118,25 @@ func writeSARIF(cmd *cobra.Command, findings []lint.Finding) error {
 	})
 }
 
-// sarifPlain escapes what SARIF interprets in a message: square brackets form
-// links (section 3.11.6) and braces form placeholders (section 3.11.5).
+// escapeSARIF escapes the characters that SARIF interprets in a message: square
+// brackets form links (section 3.11.6) and braces form placeholders (section
+// 3.11.5).
 func escapeSARIF(text string) string {
 	return strings.NewReplacer(`\`, `\\`, "[", `\[`, "]", `\]`, "{", "{{", "}",
 		"}}").Replace(lint.EscapeControlChars(text))
 }
 
-// remedy begins a sentence.
+// remedySentence returns the remedy of f with its first letter capitalized.
 func remedySentence(f *lint.Finding) string {
 	text := f.Remedy()
 	return strings.ToUpper(text[:1]) + text[1:]
 }
 
-// reviewed is a path as a repository has it.
+// repoRelativePath returns file as a slash-separated path, relative to the
+// working directory if file is inside it.
 func repoRelativePath(file string) string {
-	if here, err := os.Getwd(); err == nil && filepath.IsAbs(file) { // as of $GITHUB_WORKSPACE
+	// Such as a path under $GITHUB_WORKSPACE.
+	if here, err := os.Getwd(); err == nil && filepath.IsAbs(file) {
 		if within, err := filepath.Rel(here, file); err == nil && filepath.IsLocal(within) {
 			file = within
 		}
@@ -137,14 +144,16 @@ func repoRelativePath(file string) string {
 	return filepath.ToSlash(filepath.Clean(file))
 }
 
-// fingerprint is the same for a finding whose line has moved.
+// fingerprint returns an identifier for f that does not depend on its line
+// number.
 func fingerprint(f *lint.Finding) string {
 	return fmt.Sprintf("%x", sha256.Sum256([]byte(strings.Join([]string{
 		f.Rule, f.Object, f.Field, f.Text, repoRelativePath(f.Place.File),
 	}, "\n"))))[:32]
 }
 
-// writeAnnotations writes GitHub's workflow commands, which show findings beside the lines of a change.
+// writeGitHubAnnotations writes findings as GitHub workflow commands, which
+// annotate the lines of a pull request.
 func writeGitHubAnnotations(w io.Writer, findings []lint.Finding) {
 	message := strings.NewReplacer("%", "%25", "\r", "%0D", "\n", "%0A")
 	property := strings.NewReplacer("%", "%25", "\r", "%0D", "\n", "%0A", ":", "%3A", ",", "%2C")
@@ -155,7 +164,7 @@ func writeGitHubAnnotations(w io.Writer, findings []lint.Finding) {
 	}
 }
 
-// qualityIssue is an entry of the report that GitLab shows as code quality.
+// A gitLabIssue is an entry in a GitLab Code Quality report.
 type gitLabIssue struct {
 	Description string `json:"description"`
 	CheckName   string `json:"check_name"`

@@ -12,7 +12,8 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// mistaken has a finding of each severity, in a file whose name has to be escaped.
+// flawedPolicyYAML is a policy that produces lint findings of several
+// severities.
 const flawedPolicyYAML = `apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata: {name: a, namespace: shop}
@@ -33,7 +34,9 @@ func writeFile(t *testing.T, name, text string) {
 	}
 }
 
-// What code scanning gets has the form of the SARIF 2.1.0 schema, without any field that this does not have, and names each finding's line.
+// TestLintSARIFOutput verifies that the SARIF output conforms to the SARIF
+// 2.1.0 schema, has no unknown fields, and gives the escaped file name and the
+// line of each finding.
 func TestLintSARIFOutput(t *testing.T) {
 	t.Chdir(t.TempDir())
 	writeFile(t, "policies of shop/100%.yaml", flawedPolicyYAML)
@@ -51,7 +54,9 @@ func TestLintSARIFOutput(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, run := range whole.Runs { // the library writes out what is left out, and these two not as the format's defaults are
+	// The library writes out omitted fields, and its values for the language
+	// and the newline sequences are not the format's defaults.
+	for _, run := range whole.Runs {
 		run.Language, run.Tool.Driver.Language, run.NewlineSequences = "en-US", "en-US", []string{"\n"}
 	}
 	if err := whole.Validate(); err != nil {
@@ -79,7 +84,9 @@ func TestLintSARIFOutput(t *testing.T) {
 	}
 }
 
-// Workflow commands are one line each, whatever a policy has in it.
+// TestLintGitHubAndGitLabOutput verifies that each GitHub workflow command is a
+// single escaped line, regardless of the policy's contents, and that the GitLab
+// report is valid.
 func TestLintGitHubAndGitLabOutput(t *testing.T) {
 	t.Chdir(t.TempDir())
 	writeFile(t, "a,b.yaml", strings.Replace(flawedPolicyYAML, "/dex/**", `/100%**\n::error::x`, 1))
@@ -100,7 +107,8 @@ func TestLintGitHubAndGitLabOutput(t *testing.T) {
 	}
 }
 
-// The comment on a change begins with who gains access. Text of policies is no markup in it.
+// TestDiffMarkdownOutput verifies that the pull request comment lists gained
+// access first, and that values from policies are not interpreted as markup.
 func TestDiffMarkdownOutput(t *testing.T) {
 	t.Chdir(t.TempDir())
 	const policy = `apiVersion: security.istio.io/v1
@@ -126,7 +134,8 @@ spec:
 	}
 }
 
-// The hooks run as pre-commit runs them: in the root of a repository, with the arguments that they have.
+// TestPreCommitHooks runs each hook as pre-commit would: in the root of a
+// repository, with the hook's configured arguments.
 func TestPreCommitHooks(t *testing.T) {
 	text, err := os.ReadFile("../../../.pre-commit-hooks.yaml")
 	if err != nil {

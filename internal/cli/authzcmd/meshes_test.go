@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// The objects of small meshes, one to a line.
+// These YAML fragments are used to build small test meshes.
 
 const (
 	ambientLabel          = "istio.io/dataplane-mode: ambient"
@@ -22,7 +22,8 @@ const (
 	frontPrincipal        = "cluster.local/ns/web/sa/front"
 )
 
-// object is in namespace shop unless its name says otherwise.
+// objectYAML returns a YAML document for a Kubernetes resource. The resource is
+// in namespace shop unless name has the form namespace/name.
 func objectYAML(version, kind, name, labels, spec string) string {
 	namespace, name, ok := strings.Cut(name, "/")
 	if !ok {
@@ -59,20 +60,24 @@ func requestAuthnYAML(spec string) string {
 		spec+", jwtRules: [{issuer: a, jwksUri: 'https://a.example/keys'}]")
 }
 
-// rewrites leads what begins with one path to the cart, with another one in its place.
+// rewriteRouteYAML returns an HTTPRoute that sends requests with the path
+// prefix from to the cart Service, replacing that prefix with to.
 func rewriteRouteYAML(parent, from, to string) string {
 	return objectYAML("gateway.networking.k8s.io/v1", "HTTPRoute", "r", "",
 		"parentRefs: [{"+parent+"}], rules: [{matches: [{path: {value: "+from+"}}], backendRefs: [{name: cart}], "+
 			"filters: [{type: URLRewrite, urlRewrite: {path: {replacePrefixMatch: "+to+"}}}]}]")
 }
 
-// asking is a command with the files that it reads, and a part of its answer.
+// A commandCase is a test case that runs an authz subcommand on a set of files
+// and checks its exit code and output.
 type commandCase struct {
 	name    string
 	files   map[string]string
 	command string
 	code    int
-	want    string // with ! before it, it must not be there
+	// want is a substring of the expected output. With a leading "!", the rest
+	// must not appear in the output.
+	want string
 }
 
 func runCommandCases(t *testing.T, all []commandCase) {
@@ -104,12 +109,15 @@ func meshFiles(objects ...string) map[string]string {
 	return map[string]string{"m.yaml": strings.Join(objects, "")}
 }
 
-// added is a mesh before and after a change.
+// beforeAfterFiles returns the inputs for a diff: a.yaml contains before, and
+// b.yaml contains before followed by more.
 func beforeAfterFiles(before, more string) map[string]string {
 	return map[string]string{"a.yaml": before, "b.yaml": before + more}
 }
 
-// Nobody who refuses is overlooked, however a mesh says that it is on the way.
+// TestCheckFindsEveryEnforcingProxy verifies that check considers every proxy
+// that could deny a request, however the manifests put that proxy on the
+// request path.
 func TestCheckFindsEveryEnforcingProxy(t *testing.T) {
 	const cart = "check m.yaml --for Service/shop/cart"
 	class, headless := policyYAML("istio-system/all", gatewayClassTargetRef+denyAllSpec),
@@ -179,7 +187,9 @@ func TestCheckFindsEveryEnforcingProxy(t *testing.T) {
 	})
 }
 
-// Diff is not green where something is refused that was not, or the other way round.
+// TestDiffDetectsIndirectChanges verifies that diff reports decision changes
+// that are caused by a GatewayClass policy, a workload waypoint, a
+// namespace-wide policy or a route.
 func TestDiffDetectsIndirectChanges(t *testing.T) {
 	const diff = "diff a.yaml b.yaml"
 	class := policyYAML("istio-system/all", gatewayClassTargetRef+denyAllSpec)
@@ -208,7 +218,8 @@ func TestDiffDetectsIndirectChanges(t *testing.T) {
 	})
 }
 
-// What is warned of is so, and what is meant is not warned of.
+// TestLintFindingsAreAccurate verifies that lint reports real problems and does
+// not warn about intentional configuration.
 func TestLintFindingsAreAccurate(t *testing.T) {
 	const lint = "lint m.yaml"
 	whole := shopNamespaceYAML(useWaypointLabels) + serviceYAML("cart", "") + cartDeploymentYAML("") +

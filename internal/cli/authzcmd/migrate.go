@@ -118,8 +118,9 @@ func planMigration(cmd *cobra.Command, in *inputFlags, waypoint string) (*migrat
 	return migrate.New(set, in.namespace, waypoint)
 }
 
-// requireCompleteInput returns an error if a skipped file could contain a policy or
-// a Service. A result that is based on part of the input would be unsafe.
+// requireCompleteInput returns an error if a skipped file could contain a
+// policy or a Service. A result that is based on part of the input would be
+// unsafe.
 func requireCompleteInput(set *manifest.Set) error {
 	switch {
 	case skippedInputForMesh(set).affectsResult():
@@ -134,8 +135,9 @@ func requireCompleteInput(set *manifest.Set) error {
 	return nil
 }
 
-// writeFiles writes nothing if that would overwrite a file with other contents,
-// which the user may have edited.
+// writeFiles writes the generated manifests to directory. It writes nothing and
+// returns an error if a file already exists with different contents, because
+// the user may have edited it.
 func writeFiles(directory string, files []migrate.File) error {
 	for _, f := range files {
 		path := filepath.Join(directory, f.Name)
@@ -156,14 +158,15 @@ func writeFiles(directory string, files []migrate.File) error {
 	return err
 }
 
-// A migrationStep is a description and the commands that carry it out.
+// A migrationStep is one step of a migration: a description and the commands
+// that perform it.
 type migrationStep struct {
 	Description string   `json:"description"`
 	Commands    []string `json:"commands"`
 }
 
-// migrationSteps orders the steps so that none allows a request that the sidecars
-// deny.
+// migrationSteps returns the steps that apply plan. They are ordered so that no
+// step allows a request that the sidecars deny.
 func migrationSteps(plan *migrate.Plan, directory string) (steps []migrationStep) {
 	kubectl := func(args ...string) string {
 		for i, arg := range args {

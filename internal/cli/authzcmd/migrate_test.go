@@ -80,7 +80,7 @@ func TestMigrateKeepsEditedFiles(t *testing.T) {
 	mesh, dir := sidecarService+sidecarDeployment+sidecarPolicy("ALLOW", "{to: [{operation: {methods: [GET]}}]}"),
 		t.TempDir()
 	runMigrate(t, mesh, dir)
-	out, code := runMigrate(t, mesh, dir, "-o", "json") // Unchanged files are no obstacle.
+	out, code := runMigrate(t, mesh, dir, "-o", "json") // unchanged files may be overwritten
 	var report struct{ Differences, Steps []any }
 	if err := json.Unmarshal([]byte(out), &report); err != nil || code != 1 || len(report.Differences) != 1 ||
 		len(report.Steps) != 5 {

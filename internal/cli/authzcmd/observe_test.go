@@ -12,7 +12,8 @@ import (
 	"testing"
 )
 
-// tempFile writes a file and returns its path.
+// tempFile writes text to a file in a temporary directory and returns the
+// file's path.
 func tempFile(t *testing.T, name, text string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), name)
@@ -31,7 +32,9 @@ func expectAuthz(t *testing.T, code int, want string, args ...string) string {
 	return out
 }
 
-// The queries are tested against a real server in e2e/leastprivilege.
+// TestPrometheusCredentialsAndWarnings verifies the handling of CA files,
+// bearer tokens and server warnings. The queries themselves are tested against
+// a real Prometheus in e2e/leastprivilege.
 func TestPrometheusCredentialsAndWarnings(t *testing.T) {
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Authorization") != "Bearer secret" || r.URL.Path != "/prom/api/v1/query_range" {

@@ -11,8 +11,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// pathWarnings points out a path that is allowed as it is written, and that a backend may read as one that is denied: by doing
-// what a stronger mode of normalisation would have done.
+// addPathBypassWarning adds a warning to out if the request's path is allowed
+// as written but a backend could interpret it as a denied path. It tries each
+// stronger path normalization mode, and then the most lenient interpretation.
 func (q *checkRun) addPathBypassWarning(out *checkResult) {
 	if out.Decision != "ALLOW" || q.TCP {
 		return
@@ -39,7 +40,9 @@ func (q *checkRun) addPathBypassWarning(out *checkResult) {
 	}
 }
 
-// warn adds a warning if the path in its other form is denied.
+// warnIfDenied adds a warning to out if the policies deny r, which is the
+// request with its path interpreted differently. It reports whether it added
+// the warning.
 func (q *checkRun) warnIfDenied(out *checkResult, r *authz.Request, advice string) bool {
 	d := q.evalCtx.chain.Decide(r)
 	if d.Allowed {
@@ -54,7 +57,8 @@ func (q *checkRun) warnIfDenied(out *checkResult, r *authz.Request, advice strin
 	return true
 }
 
-// lenient reads a path as the most obliging backend does: without path parameters, and decoded twice.
+// lenientPath returns the request target as the most lenient backend would
+// interpret it: percent-decoded twice and without path parameters.
 func lenientPath(target string) string {
 	path, query, _ := strings.Cut(target, "?")
 	for range 2 {

@@ -5,14 +5,18 @@ import (
 	"testing"
 )
 
-// ztunnelLog is of connections to the cart's pods.
+// ztunnelLog returns ztunnel access log lines for three connections from client
+// to the cart's pods.
 func ztunnelLog(client string) string {
 	return strings.Repeat("2026-05-04T09:59:05.028709Z\tinfo\taccess\tconnection "+
 		"complete\tsrc.addr=10.244.1.12:60059 src.identity=\"spiffe://"+client+
 		`" dst.addr=10.244.1.10:15008 dst.hbone_addr=10.244.1.10:8080 dst.service="cart.shop.svc.cluster.local" direction="inbound"`+"\n", 3)
 }
 
-// The pods' own proxies see the waypoint as the client, their own port, and as ztunnels no HTTP. That says nothing against what a waypoint has allowed.
+// TestReplayAndSuggestWithPodProxyLogs verifies the handling of logs from
+// ztunnels and sidecars. These proxies see the waypoint as the client and log
+// the pod's port, and ztunnel sees no HTTP attributes. Such entries must not
+// count as violations of the waypoint's policies.
 func TestReplayAndSuggestWithPodProxyLogs(t *testing.T) {
 	const (
 		replay   = "replay -f m.yaml log"

@@ -21,18 +21,20 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/observe"
 )
 
-// prometheusFlags are the flags of the commands that query Prometheus.
+// prometheusFlags holds the flags of the commands that query Prometheus.
 type prometheusFlags struct {
 	url, tokenFile, caFile string
 	step                   model.Duration
 }
 
-// queryTimeout exceeds Prometheus's own default of two minutes, so that the server
-// reports a slow query first and the query can be split.
+// queryTimeout is the HTTP timeout for a Prometheus query. It exceeds
+// Prometheus's own default of two minutes, so that the server reports a slow
+// query first and the query can be split.
 const queryTimeout = 3 * time.Minute
 
 func (p *prometheusFlags) register(c *cobra.Command) {
-	// Fifteen minutes cover many scrapes, and a restart of Prometheus is not a gap.
+	// A step of 15 minutes covers many scrapes, so a restart of Prometheus does
+	// not appear as a gap.
 	p.step = model.Duration(15 * time.Minute)
 	f := c.Flags()
 	f.StringVar(&p.url, "prometheus", "",
@@ -44,7 +46,8 @@ func (p *prometheusFlags) register(c *cobra.Command) {
 		"metrics")
 }
 
-// read returns the history of the namespaces and shows its progress.
+// readHistory queries Prometheus for the calls to the given namespaces during
+// the period since. It prints its progress to standard error.
 func (p *prometheusFlags) readHistory(
 	cmd *cobra.Command, namespaces []string, since model.Duration,
 ) (*observe.History, error) {
@@ -68,7 +71,7 @@ func (p *prometheusFlags) readHistory(
 func (p *prometheusFlags) newClient() (*observe.Prometheus, error) {
 	u, err := url.Parse(p.url)
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
-		// The value is not repeated, because it may contain a password.
+		// The error omits the URL because it may contain a password.
 		return nil, errors.New("--prometheus must be an http or https URL, such as http://localhost:9090")
 	}
 	u.Path = strings.TrimSuffix(strings.TrimRight(u.Path, "/"), "/api/v1")
@@ -97,7 +100,8 @@ func (p *prometheusFlags) newClient() (*observe.Prometheus, error) {
 	return server, nil
 }
 
-// readCredential reads a file in UTF-8, or in UTF-16 with a byte order mark.
+// readCredential reads a file that is encoded in UTF-8, or in UTF-16 with a
+// byte order mark, and returns its contents as UTF-8.
 func readCredential(name string) ([]byte, error) {
 	raw, err := os.ReadFile(name)
 	if err != nil {
@@ -107,7 +111,8 @@ func readCredential(name string) ([]byte, error) {
 	return text, err
 }
 
-// writeWindowWarnings says why a list of calls may be incomplete.
+// writeWindowWarnings writes the reasons why the calls observed in window may
+// be incomplete: warnings from Prometheus and gaps in the metrics.
 func writeWindowWarnings(w io.Writer, window traffic.Window) {
 	for _, warning := range window.Warnings {
 		fmt.Fprintf(w, "warning: callers may be missing because Prometheus warned %q\n", warning)

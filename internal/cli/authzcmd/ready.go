@@ -18,7 +18,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/observe"
 )
 
-// readyRun is one run of "waypoint authz ready".
+// A readyRun holds the flags of one run of "waypoint authz ready".
 type readyRun struct {
 	inputFlags
 	prometheus       prometheusFlags
@@ -28,7 +28,8 @@ type readyRun struct {
 }
 
 func readyCommand() *cobra.Command {
-	r := readyRun{stableFor: model.Duration(7 * 24 * time.Hour)} // A week includes weekly jobs.
+	// A week is long enough for weekly jobs.
+	r := readyRun{stableFor: model.Duration(7 * 24 * time.Hour)}
 	c := &cobra.Command{
 		Use:   "ready --prometheus <url> -f <policies> -f <mesh>",
 		Short: "Check against Prometheus whether policies are safe to enforce",

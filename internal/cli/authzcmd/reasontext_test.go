@@ -13,7 +13,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/reasontext"
 )
 
-// Whatever a policy writes comes back in its own notation when a request does not match it.
+// TestExpectedValueUsesPolicyNotation verifies that when a request does not
+// match a rule, the expected value is reported in the notation that the policy
+// uses.
 func TestExpectedValueUsesPolicyNotation(t *testing.T) {
 	for _, c := range []struct{ rule, attribute, wanted string }{
 		{

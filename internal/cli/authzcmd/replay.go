@@ -16,7 +16,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/complete"
 )
 
-// replayRun is one run of waypoint authz replay.
+// A replayRun holds the flags of one run of "waypoint authz replay".
 type replayRun struct {
 	inputFlags
 	targetFlags
@@ -27,16 +27,18 @@ type replayRun struct {
 	output            string
 }
 
-// replayResult is the JSON that it prints.
+// A replayResult is the result of "waypoint authz replay" and defines its JSON
+// output.
 type replayResult struct {
 	*traffic.Report
-	// NotDecided are requests of which nothing can be said, by the reason.
+	// NotDecided counts the requests that could not be evaluated, keyed by the
+	// reason.
 	NotDecided    map[string]int `json:"notDecided,omitempty"`
 	Lines         int            `json:"lines"`
 	UnparsedLines int            `json:"unread"`
 	Notes         []string       `json:"notes,omitempty"`
-	// DryRun describes the requests if the dry-run policies were enforced. Its
-	// groups are the requests whose decision would change.
+	// DryRun is the report that would result if the dry-run policies were
+	// enforced. Its groups are the requests whose decision would change.
 	DryRun *traffic.Report `json:"dryRun,omitempty"`
 	// SkippedInput is the relevant input that could not be evaluated.
 	SkippedInput skippedInput `json:"skippedInput,omitempty"`
@@ -120,7 +122,7 @@ func (r *replayRun) run(cmd *cobra.Command, files []string) error {
 		out.DryRun = &traffic.Report{Groups: []*traffic.Group{}}
 	}
 	others := 0
-	called := map[istio.Object]bool{} // The zero Object stands for an unknown target.
+	called := map[istio.Object]bool{} // the zero Object is an unknown target
 	stats, err := r.logFlags.readLogs(cmd, files, func(e *traffic.Entry) error {
 		if !after.IsForTarget(e) {
 			others++
@@ -144,7 +146,7 @@ func (r *replayRun) run(cmd *cobra.Command, files []string) error {
 			}
 		}
 		if policyErrs := (manifest.Errors)(nil); errors.As(err, &policyErrs) {
-			return err // a mistake in the policies
+			return err // the policies are invalid
 		}
 		if err != nil {
 			if len(out.NotDecided) < 100 {
@@ -152,7 +154,7 @@ func (r *replayRun) run(cmd *cobra.Command, files []string) error {
 			} else {
 				out.NotDecided["other reasons"]++
 			}
-			return nil //nolint:nilerr // it is counted
+			return nil //nolint:nilerr // counted in NotDecided
 		}
 		out.Add(e, previous, a)
 		return nil
@@ -201,7 +203,8 @@ func (r *replayRun) run(cmd *cobra.Command, files []string) error {
 	return nil
 }
 
-// policies reads one side.
+// loadPolicies loads and validates the policies that in selects, which are
+// either the current policies or those of --before.
 func (r *replayRun) loadPolicies(cmd *cobra.Command, in inputFlags) (*traffic.Replayer, error) {
 	set, err := in.load(cmd)
 	if err != nil {
@@ -222,7 +225,8 @@ func (r *replayRun) loadPolicies(cmd *cobra.Command, in inputFlags) (*traffic.Re
 	return p, p.Validate()
 }
 
-// shown is how many groups are listed.
+// maxGroupsShown is the maximum number of request groups or rules that one list
+// in the text output shows.
 const maxGroupsShown = 50
 
 func (r *replayResult) writeText(w io.Writer, compared bool) {
@@ -269,7 +273,8 @@ func (r *replayResult) writeText(w io.Writer, compared bool) {
 	}
 }
 
-// writeDryRun lists the decisions that enforcing the dry-run policies would change.
+// writeDryRun lists the decisions that enforcing the dry-run policies would
+// change.
 func (r *replayResult) writeDryRun(w io.Writer) {
 	d := r.DryRun
 	if d == nil {

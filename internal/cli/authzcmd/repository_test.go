@@ -11,7 +11,8 @@ func mergeFiles(files, more map[string]string) map[string]string {
 	return out
 }
 
-// What no policy rests on may be as it likes.
+// TestInvalidUnrelatedResourcesAreSkipped verifies that an invalid resource is
+// an error only if a policy or the command line depends on it.
 func TestInvalidUnrelatedResourcesAreSkipped(t *testing.T) {
 	good := meshFiles(policyYAML("d", cartTargetRef+denyAllSpec))
 	broken := mergeFiles(good, map[string]string{
@@ -43,7 +44,8 @@ func TestInvalidUnrelatedResourcesAreSkipped(t *testing.T) {
 	})
 }
 
-// An overlay that patches a policy is a version of it, and its patch is where findings are.
+// TestKustomizeOverlays verifies that an overlay that patches a policy is
+// treated as a variant of the input, and that findings point to the patch.
 func TestKustomizeOverlays(t *testing.T) {
 	repository := func(root, patches string) map[string]string {
 		return map[string]string{

@@ -15,7 +15,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// requestFlags are the flags that say what is asked. They are those of query.Query.Args.
+// requestFlags holds the flags that describe the request to evaluate. They are
+// the flags that [query.Query.Args] generates.
 type requestFlags struct {
 	query.Query
 	headers                           []string
@@ -44,10 +45,11 @@ func (r *requestFlags) register(c *cobra.Command) {
 		"experimental.envoy.filters conditions (repeatable)")
 }
 
-// httpFlags are about an HTTP request.
+// httpFlags are the names of the flags that apply only to HTTP requests.
 var httpFlags = []string{"method", "path", "host", "scheme", "header", "jwt"}
 
-// read checks the flags and fills in the query; the token is read later.
+// parseRequest validates the flags and fills in r.Query. It does not parse the
+// JWT, which happens during authentication.
 func (r *requestFlags) parseRequest(c *cobra.Command, tcp bool) error {
 	var errs []error
 	address := func(flag, text string, into *netip.Addr) {
@@ -87,7 +89,8 @@ func (r *requestFlags) parseRequest(c *cobra.Command, tcp bool) error {
 	return errors.Join(errs...)
 }
 
-// pathProblem says what is wrong with a path without a slash at its start, and what was probably meant.
+// invalidPathError returns the error for a --path that does not start with a
+// slash. The error suggests the flags that the user probably meant.
 func invalidPathError(path string) error {
 	if u, err := url.Parse(path); err == nil && u.Host != "" {
 		return fmt.Errorf("invalid --path %q: must not be a full URL; use --host %s --path %s", path, u.Host,
@@ -96,10 +99,12 @@ func invalidPathError(path string) error {
 	return fmt.Errorf("invalid --path %q: must start with a slash; use --path /%s", path, path)
 }
 
-// identityForm is that in which all identities of a mesh are.
+// identityPattern matches a mesh workload identity without its spiffe://
+// prefix.
 var identityPattern = regexp.MustCompile(`^[^/]+/ns/[^/]+/sa/[^/]+$`)
 
-// oddities are about what was given and is probably not meant. Policies are asked with it all the same.
+// requestWarnings returns warnings about a --source or --host value that is
+// probably a mistake. The request is still evaluated with these values.
 func (r *requestFlags) requestWarnings() []string {
 	var out []string
 	if id := strings.TrimPrefix(r.Source, spiffePrefix); id != "" && !identityPattern.MatchString(id) {

@@ -8,27 +8,35 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/reasontext"
 )
 
-// result is what check and explain say, and its JSON form (-o json). The form is documented in docs/reference/policy-json-output.md: fields are added,
-// not renamed or removed.
+// A checkResult is the result of "waypoint authz check" and "waypoint authz
+// explain", and defines their JSON output. The JSON form is documented in
+// docs/reference/policy-json-output.md. Its keys may be added to, but not
+// renamed or removed.
 type checkResult struct {
-	// Verdict is ALLOW, DENY, or DEPENDS where the input leaves open who enforces the policies and that matters.
+	// Decision is ALLOW, DENY or DEPENDS. It is DEPENDS if the input is not
+	// enough to decide, for example because it does not show which proxies
+	// enforce the policies.
 	Decision string `json:"verdict"`
-	// Because is the verdict's reason as a sentence.
+	// Reason explains the decision in one sentence.
 	Reason string `json:"because"`
-	// Status is the HTTP status of a refusal; 0 for a connection, which is closed.
+	// Status is the HTTP status with which the request is denied or rejected.
+	// It is 0 for a denied TCP connection, which is closed instead.
 	Status int `json:"status,omitempty"`
-	// Details is what Envoy logs: the response code details, or the connection termination details.
+	// Details is the response code details or the connection termination
+	// details that the proxy logs.
 	Details string `json:"details,omitempty"`
-	// Policy that decided, if one matched.
+	// Policy is the rule that made the decision, or nil if no rule matched.
 	Policy *policyRef `json:"policy,omitempty"`
-	// Nearest is the policy that came nearest to allowing a request which none allows.
+	// ClosestRule is the rule that is closest to allowing the request, if no
+	// ALLOW rule matches.
 	ClosestRule *ruleResult `json:"nearest,omitempty"`
-	// Custom is the policy that hands the request to an extension provider, which has the last word: ALLOW then means that the
-	// other policies have nothing against it.
+	// CustomPolicy is the matching CUSTOM rule, if any. Its extension provider
+	// makes the final decision, so ALLOW then means only that the other
+	// policies allow the request.
 	CustomPolicy *policyRef `json:"custom,omitempty"`
 	AuditPolicy  *policyRef `json:"audit,omitempty"`
-	// DryRunDeny and DryRunAllow are the decisions of the DENY and ALLOW steps if their
-	// dry-run policies were enforced.
+	// DryRunDeny and DryRunAllow are the decisions of the DENY and ALLOW steps
+	// if their dry-run policies were enforced.
 	DryRunDeny  *dryRunResult `json:"dryRunDeny,omitempty"`
 	DryRunAllow *dryRunResult `json:"dryRunAllow,omitempty"`
 	Target      targetInfo    `json:"for"`
@@ -37,31 +45,40 @@ type checkResult struct {
 	Notes       []string      `json:"notes,omitempty"`
 	// SkippedInput is the relevant input that could not be evaluated.
 	SkippedInput skippedInput `json:"skippedInput,omitempty"`
-	// By is the proxy that gives the verdict, where it is not the waypoint that For names.
+	// DecidedBy is the proxy that makes the decision. It is nil if that is the
+	// waypoint named in Target.
 	DecidedBy *proxyInfo `json:"by,omitempty"`
-	// Possibilities are the answers to what the input leaves open.
+	// Possibilities lists the decision for each case that the input leaves
+	// open.
 	Possibilities []possibleDecision `json:"possibilities,omitempty"`
 
-	// What follows is said by explain only.
-	Proxies     []proxyResult     `json:"way,omitempty"` // all proxies, where there are several
-	Stages      []stageResult     `json:"stages,omitempty"`
-	NotEnforced []unappliedPolicy `json:"notEnforcedHere,omitempty"` // policies, or parts of them ("rules[0]: …"), that do not count
+	// Only "waypoint authz explain" sets the remaining fields. Proxies has the
+	// result at each proxy on the path, if there are several.
+	Proxies []proxyResult `json:"way,omitempty"`
+	Stages  []stageResult `json:"stages,omitempty"`
+	// NotEnforced lists the policies, or single rules of policies, that do not
+	// apply to the request.
+	NotEnforced []unappliedPolicy `json:"notEnforcedHere,omitempty"`
 	Enforcement []enforcement     `json:"enforcement,omitempty"`
 }
 
-// depends is the verdict where there is none.
+// decisionDepends is the decision reported when the input is not enough to
+// choose between ALLOW and DENY.
 const decisionDepends = "DEPENDS"
 
-// proxyInfo is a proxy that gives a verdict.
+// A proxyInfo identifies a proxy that evaluates the request.
 type proxyInfo struct {
-	Kind   string `json:"kind"`             // waypoint, ztunnel, sidecar or gateway
-	Name   string `json:"name"`             // of the gateway, or of the workload whose ztunnel or sidecar it is
-	Client string `json:"client,omitempty"` // the identity that it sees
+	Kind string `json:"kind"` // waypoint, ztunnel, sidecar or gateway
+	// Name is the name of the gateway, or of the workload that the ztunnel or
+	// sidecar serves.
+	Name   string `json:"name"`
+	Client string `json:"client,omitempty"` // the client identity that the proxy sees
 }
 
-// possibility is one of several answers.
+// A possibleDecision is the decision in one of several cases that the input
+// leaves open.
 type possibleDecision struct {
-	Condition   string        `json:"when"` // what has to be so
+	Condition   string        `json:"when"` // the case in which Decision applies
 	Decision    string        `json:"verdict"`
 	Reason      string        `json:"because"`
 	Policy      *policyRef    `json:"policy,omitempty"`
@@ -70,7 +87,8 @@ type possibleDecision struct {
 	Proxies     []proxyResult `json:"way,omitempty"`
 }
 
-// passed is a proxy on the way. One after a refusal says what it would have said.
+// A proxyResult is the decision of one proxy on the request path. For a proxy
+// after a denial, it is the decision that the proxy would have made.
 type proxyResult struct {
 	Proxy    proxyInfo     `json:"by"`
 	Decision string        `json:"verdict"`
@@ -79,18 +97,21 @@ type proxyResult struct {
 	Stages   []stageResult `json:"stages,omitempty"`
 }
 
-// policyRef is a rule of a policy with its place.
+// A policyRef identifies a rule of a policy and its location in the input.
 type policyRef struct {
 	Action    string `json:"action"`
 	Namespace string `json:"namespace,omitempty"`
-	Name      string `json:"name"`           // Envoy's name of the rule, if it is not one of istiod's
-	Rule      string `json:"rule,omitempty"` // "rules[0]"
-	Provider  string `json:"provider,omitempty"`
-	File      string `json:"file,omitempty"`
-	Line      int    `json:"line,omitempty"`
+	// Name is the policy's name, or Envoy's name for the RBAC rule if istiod
+	// did not generate the rule.
+	Name     string `json:"name"`
+	Rule     string `json:"rule,omitempty"` // such as "rules[0]"
+	Provider string `json:"provider,omitempty"`
+	File     string `json:"file,omitempty"`
+	Line     int    `json:"line,omitempty"`
 }
 
-// String is such as: ALLOW policy shop/get, rules[0] (policies.yaml:12).
+// String returns a description such as "ALLOW policy shop/get, rules[0]
+// (policies.yaml:12)".
 func (p *policyRef) String() string {
 	return p.Action + " policy " + p.shortString()
 }
@@ -115,20 +136,20 @@ type dryRunResult struct {
 }
 
 type targetInfo struct {
-	Target            string `json:"target,omitempty"` // Service/shop/cart
+	Target            string `json:"target,omitempty"` // such as Service/shop/cart
 	Waypoint          string `json:"waypoint,omitempty"`
-	Chain             string `json:"chain,omitempty"` // of a config_dump
+	Chain             string `json:"chain,omitempty"` // filter chain name from a config_dump
 	Protocol          string `json:"protocol"`        // HTTP or TCP
 	PathNormalization string `json:"pathNormalization,omitempty"`
 }
 
-// requestInfo is the request as policies see it.
+// A requestInfo describes the request as the policies see it.
 type requestInfo struct {
 	Source   string         `json:"source,omitempty"`
 	Method   string         `json:"method,omitempty"`
 	Host     string         `json:"host,omitempty"`
 	Path     string         `json:"path,omitempty"`
-	RawPath  string         `json:"rawPath,omitempty"` // as it was sent, where that is something else
+	RawPath  string         `json:"rawPath,omitempty"` // the path as sent, if different from Path
 	Scheme   string         `json:"scheme,omitempty"`
 	Headers  []string       `json:"headers,omitempty"`
 	Port     uint16         `json:"port,omitempty"`
@@ -139,15 +160,19 @@ type requestInfo struct {
 	Claims   map[string]any `json:"claims,omitempty"`
 }
 
-// stageResult is one step: the policies of one action, in the order in which a waypoint asks.
+// A stageResult is the result of one evaluation stage, which covers the
+// policies of one action. Stages are listed in the order in which a waypoint
+// evaluates them.
 type stageResult struct {
-	Action       string       `json:"action"`
-	Provider     string       `json:"provider,omitempty"`
-	DryRun       bool         `json:"dryRun,omitempty"`
-	Outcome      string       `json:"outcome"`
-	Reached      bool         `json:"reached"`
-	Policies     []ruleResult `json:"policies"`
-	OmittedRules int          `json:"omitted,omitempty"` // rules that are not in Policies; --nearest
+	Action   string       `json:"action"`
+	Provider string       `json:"provider,omitempty"`
+	DryRun   bool         `json:"dryRun,omitempty"`
+	Outcome  string       `json:"outcome"`
+	Reached  bool         `json:"reached"`
+	Policies []ruleResult `json:"policies"`
+	// OmittedRules is the number of rules that --nearest leaves out of
+	// Policies.
+	OmittedRules int `json:"omitted,omitempty"`
 }
 
 type ruleResult struct {
@@ -157,14 +182,18 @@ type ruleResult struct {
 	Reasons   []matchReason `json:"reasons,omitempty"`
 }
 
-// reason is one condition in the words of AuthorizationPolicy, or with AnyOf a choice of which one was enough.
+// A matchReason describes one condition of a rule in AuthorizationPolicy terms.
+// If AnyOf is set, it instead lists alternatives, any one of which would
+// satisfy the rule.
 type matchReason struct {
-	Attribute string          `json:"attribute,omitempty"`
-	Wanted    string          `json:"wanted,omitempty"`
-	Got       string          `json:"got,omitempty"`
-	Fields    []string        `json:"fields,omitempty"` // of the rule, such as to[0].operation.methods
-	Line      int             `json:"line,omitempty"`
-	AnyOf     [][]matchReason `json:"anyOf,omitempty"`
+	Attribute string `json:"attribute,omitempty"`
+	Wanted    string `json:"wanted,omitempty"`
+	Got       string `json:"got,omitempty"`
+	// Fields are the rule's fields that define the condition, such as
+	// to[0].operation.methods.
+	Fields []string        `json:"fields,omitempty"`
+	Line   int             `json:"line,omitempty"`
+	AnyOf  [][]matchReason `json:"anyOf,omitempty"`
 }
 
 type unappliedPolicy struct {
@@ -175,7 +204,8 @@ type unappliedPolicy struct {
 	Line      int    `json:"line,omitempty"`
 }
 
-// actionName is what users call an action: Envoy's LOG is AUDIT.
+// actionName returns the AuthorizationPolicy name of the action a. Envoy's LOG
+// action is called AUDIT.
 func actionName(a authz.Action) string {
 	if a == authz.Log {
 		return "AUDIT"
@@ -183,7 +213,8 @@ func actionName(a authz.Action) string {
 	return a.String()
 }
 
-// ref finds the policy that a rule's name stands for.
+// newPolicyRef returns a reference to the policy rule from which the RBAC rule
+// with the given name and source was generated.
 func (s *evalContext) newPolicyRef(name string, source authz.Source, action string) *policyRef {
 	if source.IsZero() {
 		return &policyRef{Action: action, Name: name}
@@ -203,22 +234,28 @@ func (s *evalContext) newPolicyRef(name string, source authz.Source, action stri
 	return p
 }
 
-// ruleCount is the attribute by which a policy without rules does not match.
+// ruleCountAttribute is the pseudo-attribute that is reported as not matching
+// for a policy without rules.
 const ruleCountAttribute = "the number of rules"
 
-// noRules is how text output describes a reason whose attribute is ruleCount.
+// noRulesMessage is the text output for a matchReason whose attribute is
+// ruleCountAttribute.
 const noRulesMessage = "the policy has no rules"
 
-// allowsNothing tells a policy without rules; nil is none.
+// allowsNothing reports whether p is the result for a policy without rules. It
+// returns false if p is nil.
 func (p *ruleResult) allowsNothing() bool {
 	return p != nil && len(p.Reasons) == 1 && p.Reasons[0].Attribute == ruleCountAttribute
 }
 
-// reasons puts reasons into words, with the fields of the rule that they come from.
+// matchReasons converts list to AuthorizationPolicy terms and adds the fields
+// of the rule that each reason originates from.
 func (s *evalContext) matchReasons(source authz.Source, list []authz.Reason) []matchReason {
 	var out []matchReason
 	for _, r := range list {
-		if r.Attribute == "any" && r.AnyOf == nil { // istiod makes of a policy without rules one that matches nothing
+		// istiod translates a policy without rules to one RBAC rule that never
+		// matches.
+		if r.Attribute == "any" && r.AnyOf == nil {
 			return []matchReason{{Attribute: ruleCountAttribute, Wanted: "at least 1", Got: "0"}}
 		}
 		if r.AnyOf != nil {

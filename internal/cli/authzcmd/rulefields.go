@@ -10,14 +10,20 @@ import (
 	securityv1beta1 "istio.io/api/security/v1beta1"
 )
 
-// ruleField is a list of values in a rule.
+// A ruleField is a field of an AuthorizationPolicy rule that holds a list of
+// values.
 type ruleField struct {
-	path      string // below the rule, such as to[0].operation.methods
-	attribute string // in plain words; for a source all that is about the identity is the source principal
+	// path is the field's path relative to the rule, such as
+	// to[0].operation.methods.
+	path string
+	// attribute is the display name of the request attribute that the field
+	// matches. It is "source principal" for all fields that match the client's
+	// identity.
+	attribute string
 	values    []string
 }
 
-// fieldsOf lists what a rule asks about.
+// ruleFields returns the non-empty fields of r.
 func ruleFields(r *securityv1beta1.Rule) []ruleField {
 	var out []ruleField
 	add := func(path, attribute string, values []string) {
@@ -65,7 +71,8 @@ func ruleFields(r *securityv1beta1.Rule) []ruleField {
 	return out
 }
 
-// conditionAttributes are the plain names of what a condition asks about.
+// conditionAttributes returns the display names of the request attributes that
+// a "when" condition with the given key matches.
 func conditionAttributes(key string) []string {
 	switch key {
 	case "source.principal", "source.namespace", "source.serviceAccount", "source.trustDomain":
@@ -106,8 +113,10 @@ func conditionAttributes(key string) []string {
 	return nil
 }
 
-// about finds the fields of a rule that a reason comes from: those of the attribute of which a value stands in what was wanted,
-// or else all of the attribute.
+// fieldsForReason returns the paths of the fields of r that produced a
+// condition on attribute. It prefers the fields that have a value that appears
+// in wanted, the condition's expected value. If there are none, it returns all
+// fields that match on attribute.
 func fieldsForReason(r *securityv1beta1.Rule, attribute, wanted string) []string {
 	var all, exact []string
 	for _, f := range ruleFields(r) {
@@ -128,7 +137,8 @@ func fieldsForReason(r *securityv1beta1.Rule, attribute, wanted string) []string
 	return slices.Compact(all)
 }
 
-// isAddress is for attributes of which values stand in messages without quotes.
+// isAddressAttribute reports whether attribute is an IP address or a port,
+// whose values appear in messages without quotes.
 func isAddressAttribute(attribute string) bool {
 	return strings.HasSuffix(attribute, "IP") || attribute == "port"
 }

@@ -13,22 +13,25 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// skippedFile is an entry of "skippedInput" in the JSON output.
+// A skippedFile is an input file that could not be evaluated. It is an entry of
+// "skippedInput" in the JSON output.
 type skippedFile struct {
 	manifest.SkippedInput
-	// AffectsResult is true if the result could be different with this input.
+	// AffectsResult is true if evaluating this file could change the result.
 	AffectsResult bool `json:"affectsResult"`
-	// Changed is set by diff if the input differs between the two sides.
+	// Changed is set by "waypoint authz diff" if the file differs between the
+	// old and the new input.
 	Changed bool `json:"changed,omitempty"`
 }
 
-// skippedInput is the relevant input that a subcommand could not evaluate.
-// Every subcommand includes it in its output and exits with code 2 if it
-// affects the result.
+// skippedInput lists the relevant input files that a subcommand could not
+// evaluate. Every subcommand includes the list in its output, and exits with
+// code 2 if one of the files could affect the result.
 type skippedInput []skippedFile
 
-// skippedFor returns the skipped input of a set for a result about the given
-// targets. Without targets, the result is about all policies.
+// skippedInputFor returns the skipped files of set and marks those that could
+// affect a result about the given targets. Without targets, the result is taken
+// to be about all policies.
 func skippedInputFor(set *manifest.Set, targets ...istio.Object) skippedInput {
 	var out skippedInput
 	for i := range set.Skipped {
@@ -40,8 +43,9 @@ func skippedInputFor(set *manifest.Set, targets ...istio.Object) skippedInput {
 	return out
 }
 
-// skippedForMesh is skippedFor for a result that also depends on which proxies
-// serve each Service, such as generated policies. The set may be nil.
+// skippedInputForMesh is like skippedInputFor, but for a result that also
+// depends on which proxies serve each Service, such as generated policies. The
+// set may be nil.
 func skippedInputForMesh(set *manifest.Set) skippedInput {
 	if set == nil {
 		return skippedInput{}
@@ -53,7 +57,8 @@ func skippedInputForMesh(set *manifest.Set) skippedInput {
 	return out
 }
 
-// targetsOf returns the target that --for names, or nil if it names none.
+// parseTargetFlag parses name, the value of --for, and returns the target in a
+// one-element slice. It returns nil if name is not a valid target.
 func parseTargetFlag(name, namespace string) []istio.Object {
 	o, err := manifest.ParseObjectIn(name, namespace)
 	if err != nil {
@@ -62,7 +67,7 @@ func parseTargetFlag(name, namespace string) []istio.Object {
 	return []istio.Object{o}
 }
 
-// decisive returns the entries that affect the result.
+// affectingResult returns the skipped files that could affect the result.
 func (s skippedInput) affectingResult() []manifest.SkippedInput {
 	var out []manifest.SkippedInput
 	for i := range s {
@@ -75,7 +80,8 @@ func (s skippedInput) affectingResult() []manifest.SkippedInput {
 
 func (s skippedInput) affectsResult() bool { return len(s.affectingResult()) > 0 }
 
-// files lists the files that affect the result, separated by commas.
+// fileList returns the comma-separated names of the skipped files that could
+// affect the result.
 func (s skippedInput) fileList() string {
 	var names []string
 	for _, k := range s.affectingResult() {
@@ -84,15 +90,17 @@ func (s skippedInput) fileList() string {
 	return strings.Join(slices.Compact(names), ", ")
 }
 
-// write names the files that affect the result in a line of text output. The
-// prefix turns the line into a comment where the output is YAML.
+// writeIncompleteNotice writes a line that names the skipped files that could
+// affect the result, if there are any. The line starts with prefix, which can
+// make it a comment in YAML output.
 func (s skippedInput) writeIncompleteNotice(w io.Writer, prefix string) {
 	if s.affectsResult() {
 		fmt.Fprintf(w, "%sincomplete: the result depends on skipped input: %s\n", prefix, s.fileList())
 	}
 }
 
-// err returns the error for exit code 2 if skipped input affects the result.
+// exitErr returns the error for exit code 2 if a skipped file could affect the
+// result, and nil otherwise.
 func (s skippedInput) exitErr() error {
 	if s.affectsResult() {
 		return exitStatus(exitError)

@@ -9,7 +9,8 @@ import (
 	"testing"
 )
 
-// withVariable returns a policy for a Service that has a Flux variable.
+// policyWithFluxVariable returns a policy for the given Service that contains
+// an unresolved Flux variable.
 func policyWithFluxVariable(service, action string) string {
 	return policyYAML("hosts", strings.Replace(cartTargetRef, "cart", service, 1)+", action: "+action+
 		`, rules: [{to: [{operation: {hosts: ["admin.${DOMAIN}"]}}]}]`)
@@ -68,7 +69,9 @@ func TestEverySubcommandReportsSkippedInput(t *testing.T) {
 	}
 }
 
-// These subcommands print no partial result, because acting on one is unsafe.
+// TestReadyAndMigrateRejectSkippedInput verifies that ready and migrate fail
+// instead of printing a partial result, because acting on a partial result is
+// unsafe.
 func TestReadyAndMigrateRejectSkippedInput(t *testing.T) {
 	t.Chdir(t.TempDir())
 	writeFile(t, "p/mesh.yaml", shopNamespaceYAML(sidecarInjectionLabel)+serviceYAML("cart", "")+allowGetPolicy())

@@ -11,7 +11,9 @@ import (
 	"testing"
 )
 
-// world makes logs of services that a few clients use in a regular way, with some noise.
+// A trafficGenerator generates random requests from a few clients to a few
+// Services. The requests follow regular patterns with random IDs in their
+// paths.
 type trafficGenerator struct{ *rand.Rand }
 
 type loggedCall struct{ client, service, method, path string }
@@ -39,7 +41,9 @@ func (w trafficGenerator) randomPattern() loggedCall {
 	}
 }
 
-// What is suggested allows what was seen often, and no other habit; and check, lint and replay say the same of it.
+// TestSuggestAllowsOnlyObservedTraffic verifies that suggested policies allow
+// the frequent request patterns in a log and no others, and that check, lint
+// and replay agree about those policies.
 func TestSuggestAllowsOnlyObservedTraffic(t *testing.T) {
 	for seed := range uint64(12) {
 		w := trafficGenerator{rand.New(rand.NewPCG(seed, 1))}
@@ -101,7 +105,7 @@ func TestSuggestAllowsOnlyObservedTraffic(t *testing.T) {
 	}
 }
 
-// isHabit tells whether a call is one of the kinds that were seen.
+// matchesPattern reports whether c matches one of the request patterns.
 func matchesPattern(patterns []loggedCall, c loggedCall) bool {
 	for _, h := range patterns {
 		want, got := strings.Split(h.path, "/"), strings.Split(c.path, "/")
@@ -116,7 +120,8 @@ func matchesPattern(patterns []loggedCall, c loggedCall) bool {
 	return false
 }
 
-// runAuthz runs a verb, and returns what it prints and its exit code.
+// runAuthz runs "waypoint authz" with args and returns its standard output,
+// followed by any error message, and its exit code.
 func runAuthz(t *testing.T, args ...string) (string, int) {
 	t.Helper()
 	var out, problems bytes.Buffer
@@ -136,7 +141,10 @@ func runAuthz(t *testing.T, args ...string) (string, int) {
 	return out.String(), 0
 }
 
-// Istio's default log has no identities. Behind a waypoint that leaves nothing open: the pods' own proxies see the waypoint.
+// TestReplayInfersWaypointIdentity verifies that a log in Istio's default
+// format, which has no client identities, can be replayed against a pod policy
+// that allows only the waypoint. Behind a waypoint, the pods' proxies always
+// see the waypoint as the client.
 func TestReplayInfersWaypointIdentity(t *testing.T) {
 	dir := t.TempDir()
 	mesh, log := filepath.Join(dir, "mesh.yaml"), filepath.Join(dir, "access.log")

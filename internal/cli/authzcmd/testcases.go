@@ -16,7 +16,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 )
 
-// casesRun is one run of waypoint authz test.
+// A testRun holds the flags and state of one run of "waypoint authz test".
 type testRun struct {
 	inputFlags
 	targetFlags
@@ -137,7 +137,8 @@ func (r *testRun) run(cmd *cobra.Command, files []string) error {
 	return nil
 }
 
-// targets returns the targets of the cases, or nil if one of them is unknown.
+// caseTargets returns the targets of the test cases, or nil if any target is
+// unknown.
 func (r *testRun) caseTargets(cases []policytest.Case) []istio.Object {
 	var targets []istio.Object
 	seen := map[string]bool{}
@@ -156,7 +157,8 @@ func (r *testRun) caseTargets(cases []policytest.Case) []istio.Object {
 	return targets
 }
 
-// readCases reads all tables, and tells all that is wrong with them at once.
+// readCases parses the test cases in files, where "-" means stdin. It returns
+// the errors from all files together.
 func readCases(files []string, stdin io.Reader) ([]policytest.Case, error) {
 	var all []policytest.Case
 	var errs []error
@@ -172,7 +174,7 @@ func readCases(files []string, stdin io.Reader) ([]policytest.Case, error) {
 		}
 		if err != nil {
 			if at := (*fs.PathError)(nil); errors.As(err, &at) {
-				err = at.Err // the name comes first, as in all other messages
+				err = at.Err // the file name is added as a prefix below
 			}
 			errs = append(errs, fmt.Errorf("%s: %w", name, err))
 			continue

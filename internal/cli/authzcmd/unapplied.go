@@ -10,7 +10,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// isElsewhere knows the reasons of istio.Skipped for a policy that is for something else, which is nothing to be told.
+// isForOtherTarget reports whether cause, the explanation in an
+// [istio.Skipped], means that the policy is simply for another target. Such
+// policies are not worth a note.
 func isForOtherTarget(cause string) bool {
 	return slices.Contains([]string{otherTargetsReason, "selects other pods", "applies to another namespace",
 		"has targetRefs, so only " +
@@ -19,8 +21,10 @@ func isForOtherTarget(cause string) bool {
 
 const otherTargetsReason = "targets other resources"
 
-// leftOut are the policies, and parts of them, that no proxy on the way counts. Those that a waypoint leaves to the pods' own proxies are for other pods
-// if these do not count them either.
+// unappliedPolicies returns the policies, and parts of policies, that no proxy
+// on any of the paths applies. If a waypoint leaves a policy to the pods' own
+// proxies and those do not apply it either, the policy is reported as targeting
+// other resources.
 func unappliedPolicies(all []pathDecision) []istio.Skipped {
 	var out []istio.Skipped
 	seen := map[istio.Skipped]bool{}
@@ -47,7 +51,8 @@ func unappliedPolicies(all []pathDecision) []istio.Skipped {
 	return out
 }
 
-// counts tells whether another proxy than that of s looks at a policy which it leaves out as a whole.
+// appliesAtOtherProxy reports whether the policy k, which the proxy of s skips
+// entirely, applies at another proxy on one of the paths.
 func appliesAtOtherProxy(all []pathDecision, s *evalContext, k *istio.Skipped) bool {
 	p := s.set.Policy(k.Namespace, k.Name)
 	if p == nil || strings.HasPrefix(k.Why, "rules[") || s.target.IsTargetedBy(p.Namespace, p.Spec) {
@@ -61,7 +66,8 @@ func appliesAtOtherProxy(all []pathDecision, s *evalContext, k *istio.Skipped) b
 	})
 }
 
-// notCounted names the policies that were read and that nobody would expect to be passed over.
+// unappliedPolicyNotes returns notes about the policies that do not apply to
+// the request although the user would probably expect them to.
 func unappliedPolicyNotes(all []pathDecision) []string {
 	var out []string
 	others, count := 0, map[string]int{}

@@ -22,37 +22,49 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// Marker is a header of all requests that are sent: by it, logs and applications know them.
+// MarkerHeader is a header that every test request carries, so that logs and
+// applications can recognize these requests.
 const MarkerHeader = "x-waypoint-conformance"
 
-// patience is how long an answer may take. A waypoint decides in less than a millisecond; an application that it asks may be slower.
+// requestTimeout is the time limit for one request. A waypoint decides in less
+// than a millisecond, but the application behind it may be slower.
 const requestTimeout = 10 * time.Second
 
-// Issuer gives out identities of the mesh. It is safe for concurrent use.
+// An Issuer issues client certificates for mesh identities. It must be safe for
+// concurrent use.
 type Issuer interface {
-	// Issue makes a certificate for spiffe://<trust domain>/ns/<namespace>/sa/<service account>. ErrNotOurs: the caller may not have that one.
+	// Issue returns a certificate for identity, which has the form
+	// spiffe://<trust domain>/ns/<namespace>/sa/<service account>. The error
+	// wraps [ErrIdentityUnavailable] if the caller is not permitted to use that
+	// identity.
 	Issue(identity string) (tls.Certificate, error)
-	// Pool has the roots that a waypoint's certificate is verified with.
+	// Pool returns the root certificates that verify the waypoint's
+	// certificate.
 	Pool() *x509.CertPool
 }
 
-// ErrNotOurs says that an identity cannot be had. Requests of such clients are not tried.
+// ErrIdentityUnavailable indicates that no certificate can be obtained for a
+// client identity. Requests from that client are not sent.
 var ErrIdentityUnavailable = errors.New("cannot obtain a client certificate")
 
-// Client sends requests through a waypoint as the ztunnel of their client's node would.
+// A Client sends requests through a waypoint in the same way as the ztunnel on
+// the client's node.
 type Client struct {
-	Waypoint string // host:port of its HBONE port
-	// Identity that the waypoint has to prove, as ztunnel.Connect takes it; "" is any of the mesh.
+	Waypoint string // host:port of the waypoint's HBONE port
+	// Identity is the identity that the waypoint's certificate must have, in
+	// the form that [hboneclient.Connect] accepts. If empty, any mesh identity
+	// is accepted.
 	Identity string
 	Issuer   Issuer
-	// Dial connects; nil: TCP.
+	// Dial opens the connection to the waypoint. If nil, a plain TCP dialer is
+	// used.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 
 	mu    sync.Mutex
-	conns map[string]*h2.Conn // by the client's identity
+	conns map[string]*h2.Conn // keyed by client identity
 }
 
-// Close ends all connections.
+// Close closes all connections to the waypoint.
 func (c *Client) Close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -62,7 +74,8 @@ func (c *Client) Close() {
 	clear(c.conns)
 }
 
-// conn is the connection of a client, which all its tunnels share.
+// connFor returns the HBONE connection for the given client identity, dialing
+// one if needed. All tunnels of that client share the connection.
 func (c *Client) connFor(ctx context.Context, identity string) (*h2.Conn, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -94,29 +107,36 @@ func (c *Client) connFor(ctx context.Context, identity string) (*h2.Conn, error)
 	return conn, nil
 }
 
-// answer is what a client sees of the waypoint's verdict.
+// A response holds the parts of an HTTP response that reveal the waypoint's
+// decision.
 type response struct {
-	isHEAD       bool // it has no body
-	status       int
-	fromUpstream bool // an application was asked, or a connection to it tried
+	isHEAD bool // a response to HEAD has no body
+	status int
+	// fromUpstream is true if the waypoint forwarded the request to an
+	// application or tried to connect to one.
+	fromUpstream bool
 	body         string
 }
 
-// deniedBody is what Envoy and all that act as it say to a request that policy refuses.
+// deniedBody is the response body that Envoy and compatible proxies send when a
+// policy denies a request.
 const deniedBody = "RBAC: access denied"
 
-// denied tells whether policy has refused the request: an application that says 403 itself is behind the waypoint.
+// isPolicyDenial reports whether a policy denied the request. A 403 from the
+// application behind the waypoint does not count as a denial.
 func (a *response) isPolicyDenial() bool {
 	return a.status == http.StatusForbidden && !a.fromUpstream && (a.isHEAD || strings.HasPrefix(a.body, deniedBody))
 }
 
-// unread tells that the waypoint has refused the request for another reason, before any policy.
+// isRejectedBeforePolicy reports whether the waypoint rejected the request as
+// invalid or unauthenticated before evaluating any policy.
 func (a *response) isRejectedBeforePolicy() bool {
 	return !a.fromUpstream && (a.status == http.StatusBadRequest || a.status == http.StatusUnauthorized ||
 		a.status == http.StatusRequestHeaderFieldsTooLarge)
 }
 
-// tunnel opens one to where a request goes.
+// openTunnel opens an HBONE tunnel to the destination of r, using r's client
+// identity.
 func (c *Client) openTunnel(ctx context.Context, r *Request) (message.Conn, error) {
 	conn, err := c.connFor(ctx, r.Query.Identity())
 	if err != nil {
@@ -133,7 +153,8 @@ func (c *Client) openTunnel(ctx context.Context, r *Request) (message.Conn, erro
 	return t, nil
 }
 
-// ask sends a request and returns the answer's beginning.
+// sendRequest sends r through the waypoint and returns the response, with only
+// the start of its body.
 func (c *Client) sendRequest(ctx context.Context, r *Request) (*response, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -143,7 +164,7 @@ func (c *Client) sendRequest(ctx context.Context, r *Request) (*response, error)
 	}
 	t := hbone.NetConn(tunnel)
 	defer context.AfterFunc(ctx, func() { _ = t.Close() })()
-	defer func() { _ = t.Close() }() // the answer has been read, or there is none
+	defer func() { _ = t.Close() }() // the response was read, or there is none
 	if _, err := io.WriteString(t, formatRequest(r)); err != nil {
 		return nil, err
 	}
@@ -152,14 +173,16 @@ func (c *Client) sendRequest(ctx context.Context, r *Request) (*response, error)
 		return nil, fmt.Errorf("no response: %w", err)
 	}
 	defer func() { _ = resp.Body.Close() }()
-	body, _ := io.ReadAll(io.LimitReader(resp.Body, int64(len(deniedBody)))) // what counts has come, or is not there
+	// A partial body is enough to compare.
+	body, _ := io.ReadAll(io.LimitReader(resp.Body, int64(len(deniedBody))))
 	return &response{
 		r.Query.Method == http.MethodHead, resp.StatusCode,
 		resp.Header.Get("X-Envoy-Upstream-Service-Time") != "", string(body),
 	}, nil
 }
 
-// lines is the request as it is sent: package http would put its path and its headers in order.
+// formatRequest returns r as raw HTTP/1.1. It does not use net/http, which
+// would normalize the path and the headers.
 func formatRequest(r *Request) string {
 	q := &r.Query
 	var b strings.Builder

@@ -11,10 +11,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 )
 
-// Cluster is a Kubernetes cluster with Istio.
+// A Cluster provides access, through kubectl, to a Kubernetes cluster that runs
+// Istio.
 type Cluster struct {
 	Kubectl kubectl.Command
-	// IstioNamespace is istiod's; default istio-system.
+	// IstioNamespace is the namespace of istiod, usually istio-system.
 	IstioNamespace string
 
 	tunnels []*kubectl.Tunnel
@@ -53,14 +54,18 @@ func (c *Cluster) CheckGateway(ctx context.Context, namespace, gateway string) e
 	return fmt.Errorf("the Gateway %s does not exist in namespace %s; %s", gateway, namespace, hint)
 }
 
-// configuration are the kinds that say what a waypoint has to enforce. A namespace's admin may not read all of them everywhere.
+// configResourceKinds are the resource kinds that determine the policies that a
+// waypoint must enforce. A namespace administrator may lack permission to read
+// them in other namespaces.
 var configResourceKinds = []string{
 	"authorizationpolicies.security.istio.io", "requestauthentications.security.istio.io", "services",
 	"serviceentries.networking.istio.io",
 	"gateways.gateway.networking.k8s.io",
 }
 
-// Configuration is what a waypoint of a namespace has to enforce, as Kubernetes objects in JSON. notes say what could not be read.
+// Configuration returns the Kubernetes objects, as JSON, that determine the
+// policies that a waypoint in namespace must enforce. The notes describe
+// resources that could not be read.
 func (c *Cluster) Configuration(ctx context.Context, namespace string) (objects [][]byte, notes []string, err error) {
 	for _, kind := range configResourceKinds {
 		b, err := c.Kubectl.Run(ctx, "", "get", kind, "--all-namespaces", "-o", "json")
@@ -89,7 +94,9 @@ func (c *Cluster) Configuration(ctx context.Context, namespace string) (objects 
 	return objects, notes, nil
 }
 
-// Accounts are the service accounts that can be seen, as <namespace>/<name>.
+// ServiceAccounts returns the service accounts of all namespaces, as
+// <namespace>/<name>. If those cannot be listed, it returns only the service
+// accounts in namespace.
 func (c *Cluster) ServiceAccounts(ctx context.Context, namespace string) ([]string, error) {
 	list := []string{
 		"get", "serviceaccounts", "-o", `jsonpath={range .items[*]}{.metadata.namespace}/{.metadata.name}{"\n"}{end}`,
@@ -101,14 +108,17 @@ func (c *Cluster) ServiceAccounts(ctx context.Context, namespace string) ([]stri
 	return strings.Fields(string(b)), err
 }
 
-// Identity is whom the pods of a waypoint prove to be, for Client.Identity: their service account is the Gateway's name unless somebody has chosen another.
+// WaypointIdentity returns the identity of the waypoint's pods, for use as
+// [Client.Identity]. It reads the service account from the Deployment, because
+// the account may differ from the default, which is the Gateway's name.
 func (c *Cluster) WaypointIdentity(ctx context.Context, namespace, gateway string) (string, error) {
 	account, err := c.Kubectl.Run(ctx, "", "get", "deployment", gateway, "-n", namespace, "-o",
 		"jsonpath={.spec.template.spec.serviceAccountName}")
 	return "ns/" + namespace + "/sa/" + cmp.Or(string(account), "default"), err
 }
 
-// Roots are the mesh's roots in PEM, which istiod puts into each namespace.
+// RootCerts returns the mesh's PEM-encoded root certificates, from the
+// ConfigMap that istiod creates in each namespace.
 func (c *Cluster) RootCerts(ctx context.Context, namespace string) ([]byte, error) {
 	b, err := c.Kubectl.Run(ctx, "", "get", "configmap", "istio-ca-root-cert", "-n", namespace, "-o", "json")
 	if err != nil {
@@ -123,7 +133,7 @@ func (c *Cluster) RootCerts(ctx context.Context, namespace string) ([]byte, erro
 	return []byte(m.Data["root-cert.pem"]), nil
 }
 
-// Token makes a token for istiod's CA.
+// CreateToken creates a service account token that istiod's CA accepts.
 func (c *Cluster) CreateToken(ctx context.Context, namespace, account string) (string, error) {
 	b, err := c.Kubectl.Run(ctx, "", "create", "token", account, "-n", namespace, "--audience", "istio-ca")
 	return strings.TrimSpace(string(b)), err

@@ -15,22 +15,26 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 )
 
-// Decisions are the policies that decided requests, as the waypoint tells it on its admin port. Envoy does not.
+// A DecisionLog records which policy decided each test request, as reported by
+// the /tap endpoint on the waypoint's admin port. Envoy has no such endpoint.
 type DecisionLog struct {
 	mu            sync.Mutex
-	requestsByKey map[string]*tap.Request // what asked names
+	requestsByKey map[string]*tap.Request // keyed by requestKey
 }
 
-// idPrefix begins the x-request-id of each request.
+// requestIDPrefix is the prefix of the x-request-id header of every test
+// request.
 const requestIDPrefix = "waypoint-conformance-"
 
-// Follow listens to what the waypoint with this admin port says of its requests, until the context ends. It returns nil for a waypoint that does not tell.
+// WatchDecisions records the decisions that the waypoint reports on the admin
+// port at address, until ctx is canceled. It returns nil if the waypoint does
+// not serve /tap.
 func WatchDecisions(ctx context.Context, address string) (*DecisionLog, error) {
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+address+"/tap", http.NoBody)
 	if err != nil {
 		return nil, err
 	}
-	resp, err := http.DefaultClient.Do(r) //nolint:bodyclose // it is, by who reads it
+	resp, err := http.DefaultClient.Do(r) //nolint:bodyclose // the goroutine below closes the body
 	if err != nil {
 		return nil, fmt.Errorf("cannot reach the waypoint's admin port: %w", err)
 	}
@@ -39,7 +43,7 @@ func WatchDecisions(ctx context.Context, address string) (*DecisionLog, error) {
 	}
 	d := &DecisionLog{requestsByKey: map[string]*tap.Request{}}
 	go func() {
-		defer func() { _ = resp.Body.Close() }() // it was read only
+		defer func() { _ = resp.Body.Close() }() // the body was only read
 		lines := bufio.NewScanner(resp.Body)
 		for lines.Scan() {
 			var l admin.TapLine
@@ -60,25 +64,31 @@ func WatchDecisions(ctx context.Context, address string) (*DecisionLog, error) {
 	return d, nil
 }
 
-// connection names one without HTTP, which has no ID: by the client, the Service and the port, on which the verdict depends. host is the Service's.
+// connectionKey returns the key for a non-HTTP connection, which has no request
+// ID. The key consists of the attributes that the decision depends on: the
+// client, the Service (given by its host name) and the port.
 func connectionKey(client, host string, port uint16) string {
-	labels := strings.SplitN(host, ".", 3) // name, namespace, and the mesh's domain
+	labels := strings.SplitN(host, ".", 3) // name, namespace and cluster domain
 	return fmt.Sprint(client, " ", labels[:min(2, len(labels))], " ", port)
 }
 
-// asked is the name that the waypoint's word about a request is kept by.
+// requestKey returns the key under which a [DecisionLog] stores the waypoint's
+// report about r.
 func requestKey(r *Request) string {
 	if !r.Query.TCP {
 		return requestIDPrefix + r.ID
 	}
-	parts := strings.Split(r.Service, "/") // Service, namespace, name
+	parts := strings.Split(r.Service, "/") // kind, namespace and name
 	return connectionKey(r.Query.Identity(), parts[2]+"."+parts[1], r.Query.Port)
 }
 
-// settled is how long after the last answer the waypoint may take to tell of it: a busy one is late, and of some requests it never tells.
+// tapReportTimeout is how long to wait for the waypoint's reports after the
+// last response. A busy waypoint reports late, and some requests are never
+// reported.
 const tapReportTimeout = 3 * time.Second
 
-// await returns when the waypoint has told of each request whose result may change by that, or has had its time.
+// waitForReports waits until the waypoint has reported every request whose
+// result could change as a consequence, or until tapReportTimeout has passed.
 func (d *DecisionLog) waitForReports(results []Result) {
 	end := time.Now().Add(tapReportTimeout)
 	for i := range results {
@@ -90,15 +100,20 @@ func (d *DecisionLog) waitForReports(results []Result) {
 	}
 }
 
-// told is what the waypoint has said of a request; nil: nothing.
+// lookup returns the waypoint's report about r, or nil if there is none.
 func (d *DecisionLog) lookup(r *Request) *tap.Request {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.requestsByKey[requestKey(r)]
 }
 
-// Compare corrects results by what the waypoint has told. A request differs if the wrong policy decided it. A connection that was reset counts as refused if policy
-// denied it. Compare waits up to three seconds for the waypoint, which tells of 100 requests a second at most; the other results stay as they are.
+// UpdateResults corrects results using the waypoint's reports. A result becomes
+// [Differs] if the wrong policy made the decision. A reset connection is
+// treated as denied if the waypoint reports a denial.
+//
+// UpdateResults waits up to three seconds for the reports. The waypoint reports
+// at most 100 requests per second, and results without a report are left
+// unchanged. If d is nil, UpdateResults does nothing.
 func (d *DecisionLog) UpdateResults(results []Result) {
 	if d == nil {
 		return

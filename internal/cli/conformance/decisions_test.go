@@ -8,7 +8,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/tap"
 )
 
-// The waypoint tells of a request after its answer. The comparison waits for that, and no longer.
+// TestUpdateResultsWaitsForLateReports verifies that UpdateResults waits for a
+// report that arrives after the response, but no longer than necessary.
 func TestUpdateResultsWaitsForLateReports(t *testing.T) {
 	for _, c := range []struct {
 		after time.Duration

@@ -1,13 +1,19 @@
-// Package conformance asks a live waypoint whether it enforces the AuthorizationPolicy that is configured.
+// Package conformance verifies that a live waypoint enforces its
+// AuthorizationPolicies.
 //
-//	plan, err := conformance.Make(set, conformance.Options{Gateway: "shop/waypoint", Paths: []string{"/healthz"}})
+//	plan, err := conformance.NewPlan(set, conformance.Options{Gateway: "shop/waypoint", Paths: []string{"/healthz"}})
 //	results, err := conformance.Run(ctx, plan, &conformance.Client{Waypoint: "10.0.0.7:15008", Issuer: issuer}, conformance.DefaultPerSecond)
-//	err = conformance.Text(os.Stdout, plan, results)
+//	err = conformance.WriteText(os.Stdout, plan, results)
 //
-// A plan has requests on both sides of every boundary that the policies draw (authz/x/witness), each with the answer that package authz expects.
-// Run sends them through the waypoint as ztunnel would: HBONE, with a certificate of the client that the policy speaks of. What cannot be tried, and
-// what may not be sent since an application would act on it, stands in the plan with the reason.
+// A [Plan] contains requests that narrowly match or miss each rule (see
+// authz/x/witness), each with the decision that package authz expects. [Run]
+// sends the requests through the waypoint as ztunnel would: over HBONE, with a
+// certificate for the client identity that the policy names. The plan also
+// lists, with the reason, the requests that cannot be tested and those that are
+// not sent because an application could act on them.
 //
-// It works on any waypoint that istiod configures: what it looks at is the answer, and Envoy's words for a refusal. A connection
-// without HTTP has no answer: tcp.go says what a client sees of a refusal there.
+// The package works with any waypoint that istiod configures, because it only
+// inspects responses and recognizes Envoy's response to a denied request. A
+// non-HTTP connection has no response; tcp.go describes how a denial is
+// detected there.
 package conformance

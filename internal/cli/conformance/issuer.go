@@ -22,16 +22,18 @@ import (
 	securityv1 "istio.io/api/security/v1alpha1"
 )
 
-// lifetime of a certificate: longer than any run.
+// certLifetime is the validity period of client certificates. It is longer than
+// any test run.
 const certLifetime = time.Hour
 
-// Files are a CA's certificate and key, for meshes whose CA is a file: labs and tests.
+// A FileIssuer is an [Issuer] that signs certificates with a CA certificate and
+// key loaded from files. It is meant for lab and test meshes.
 type FileIssuer struct {
 	ca   tls.Certificate
 	pool *x509.CertPool
 }
 
-// LoadFiles reads a CA in PEM.
+// LoadFileIssuer returns a FileIssuer for the CA in the PEM files cert and key.
 func LoadFileIssuer(cert, key string) (*FileIssuer, error) {
 	ca, err := tls.LoadX509KeyPair(cert, key)
 	if err != nil {
@@ -42,10 +44,11 @@ func LoadFileIssuer(cert, key string) (*FileIssuer, error) {
 	return f, nil
 }
 
-// Pool has the CA.
+// Pool returns a pool that contains the CA certificate.
 func (f *FileIssuer) Pool() *x509.CertPool { return f.pool }
 
-// Issue makes a certificate for any identity.
+// Issue returns a new key and client certificate for identity. It accepts any
+// identity.
 func (f *FileIssuer) Issue(identity string) (tls.Certificate, error) {
 	u, err := url.Parse(identity)
 	if err != nil {
@@ -70,23 +73,28 @@ func (f *FileIssuer) Issue(identity string) (tls.Certificate, error) {
 	return tls.Certificate{Certificate: append([][]byte{der}, f.ca.Certificate...), PrivateKey: key}, nil
 }
 
-// Istiod signs certificates as for the mesh's own pods: whoever has a service account's token has its identity.
+// An IstiodIssuer is an [Issuer] that obtains certificates from istiod in the
+// same way as the mesh's pods. A service account's token is sufficient to
+// obtain a certificate for its identity.
 type IstiodIssuer struct {
-	Address    string // host:port of its port 15012
+	Address    string // host:port of istiod, usually port 15012
 	ServerName string // default istiod.istio-system.svc
-	// Token makes a token of a service account for the audience istio-ca. An error means that the caller may not have one.
+	// Token returns a token for the given service account with the audience
+	// istio-ca. An error is taken to mean that the caller is not permitted to
+	// use that account.
 	Token func(namespace, account string) (string, error)
-	Roots []byte // PEM; the mesh's roots
+	Roots []byte // the mesh's root certificates, in PEM
 }
 
-// Pool has the mesh's roots.
+// Pool returns a pool that contains the mesh's root certificates.
 func (i *IstiodIssuer) Pool() *x509.CertPool {
 	p := x509.NewCertPool()
 	p.AppendCertsFromPEM(i.Roots)
 	return p
 }
 
-// Issue has a certificate signed for a service account.
+// Issue requests a certificate from istiod for identity, which must be the
+// identity of a service account.
 func (i *IstiodIssuer) Issue(identity string) (tls.Certificate, error) {
 	var none tls.Certificate
 	parts := strings.Split(strings.TrimPrefix(identity, "spiffe://"), "/")
@@ -134,7 +142,7 @@ func (i *IstiodIssuer) Issue(identity string) (tls.Certificate, error) {
 	}
 	cert := tls.Certificate{PrivateKey: key}
 	chain := resp.GetCertChain()
-	if len(chain) < 2 { // the last one is the root
+	if len(chain) < 2 { // the last element is the root
 		return none, errors.New("istiod's response contains no certificate")
 	}
 	for _, text := range chain[:len(chain)-1] {
@@ -149,7 +157,8 @@ func (i *IstiodIssuer) Issue(identity string) (tls.Certificate, error) {
 	return cert, nil
 }
 
-// ReadRoots reads the mesh's roots from a file.
+// ReadRoots reads the mesh's PEM-encoded root certificates from file. It
+// returns an error if the file contains no certificate.
 func ReadRoots(file string) ([]byte, error) {
 	b, err := os.ReadFile(file)
 	if err == nil && !x509.NewCertPool().AppendCertsFromPEM(b) {

@@ -6,13 +6,16 @@ import (
 	"strings"
 )
 
-// MatrixPrefix begins the names of the matrix's Services and policies.
+// MatrixPrefix is the name prefix of the Services and policies that [Matrix]
+// generates.
 const MatrixPrefix = "conformance-"
 
-// clause is one field of a rule with one kind of value.
+// A matrixRule is a named AuthorizationPolicy rule that exercises one field
+// with one match type.
 type matrixRule struct{ name, yaml string }
 
-// source, operation and condition write a rule with one field.
+// sourceRule returns the YAML of a rule with a single "from" field.
+// operationRule and conditionRule do the same for "to" and "when".
 func sourceRule(field, value string) string {
 	return fmt.Sprintf("from: [{source: {%s: [%q]}}]", field, value)
 }
@@ -25,7 +28,8 @@ func conditionRule(key, values, value string) string {
 	return fmt.Sprintf("when: [{key: %q, %s: [%q]}]", key, values, value)
 }
 
-// clauses are the fields of AuthorizationPolicy that a request over HTTP can be tried on, each with every kind of value that it takes.
+// matrixRules returns a rule for each AuthorizationPolicy field that can be
+// tested with an HTTP request, and for each match type that the field supports.
 func matrixRules() []matrixRule {
 	var all []matrixRule
 	add := func(name, rule string) { all = append(all, matrixRule{name, rule}) }
@@ -75,14 +79,20 @@ func matrixRules() []matrixRule {
 		each("when-not-"+name, of.values, func(v string) string { return conditionRule(of.key, "notValues", v) })
 	}
 	add("both", sourceRule("namespaces", "web")+"\n    "+operationRule("methods", "GET"))
-	slices.SortFunc(all, func(a, b matrixRule) int { return strings.Compare(a.name, b.name) }) // maps have no order
+	// Map iteration order is random.
+	slices.SortFunc(all, func(a, b matrixRule) int { return strings.Compare(a.name, b.name) })
 	return all
 }
 
 func negatedField(field string) string { return "not" + strings.ToUpper(field[:1]) + field[1:] }
 
-// Matrix writes Services and policies that try every field of AuthorizationPolicy, with every kind of value, for ALLOW and for DENY, and a policy that is
-// attached to the Gateway. The Services have no pods: what is let through gets 503, and nobody acts on it. At a port without HTTP a refusal would look the same.
+// Matrix returns manifests with Services and policies that exercise every
+// AuthorizationPolicy field and match type, for both ALLOW and DENY, plus one
+// policy that targets the Gateway.
+//
+// The Services have no pods, so an allowed request gets a 503 and reaches no
+// application. They have only HTTP ports, because on a TCP port a missing
+// endpoint would look the same as a denial.
 func Matrix(namespace, gateway string) string {
 	var out strings.Builder
 	for _, c := range matrixRules() {

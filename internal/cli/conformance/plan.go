@@ -20,68 +20,86 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/witness"
 )
 
-// Options of Make.
+// Options configures [NewPlan].
 type Options struct {
-	// Gateway is <namespace>/<name> of the waypoint.
+	// Gateway is the waypoint's Gateway, as <namespace>/<name>.
 	Gateway string
-	// Services to ask for, as Service/<namespace>/<name>; none: all that the waypoint serves and a policy is about.
+	// Services lists the Services to test, as Service/<namespace>/<name>. If
+	// empty, all Services that use the waypoint and have a policy are tested.
 	Services []string
-	// From is the address that the waypoint sees the client at.
+	// SourceIP is the client address that the waypoint sees.
 	SourceIP netip.Addr
 
-	// Probes are Services that may be sent anything, with * at the end all whose names begin so, Paths what may be asked of the others: a path, or with * at its end all that begin so.
-	// Everything allows all requests. What is in none of them is not sent: an application could act on it.
+	// ProbeServices, Paths and SendAll select the requests that may be sent.
+	// All other requests are omitted, because an application could act on them.
+	//
+	// ProbeServices lists the Services that may receive any request. Paths
+	// lists the paths that may be requested from the other Services. In both
+	// lists, a trailing * matches a prefix. SendAll permits all requests.
 	ProbeServices, Paths []string
 	SendAll              bool
 
-	// Accounts are the service accounts that there are, as <namespace>/<name>; nil: any client can be had.
+	// ServiceAccounts lists the service accounts that exist, as
+	// <namespace>/<name>. If nil, any client identity is assumed to be
+	// available.
 	ServiceAccounts []string
 
-	// Limit is the most requests for a Service; 0 is DefaultLimit.
+	// Limit is the maximum number of requests per Service. Zero means
+	// [DefaultLimit].
 	Limit int
-	// Only, if not "", leaves the request with this ID.
+	// OnlyID, if not empty, restricts the plan to the request with this ID.
 	OnlyID string
 }
 
-// DefaultLimit is some seconds of requests for a Service at the usual pace. What decides in another way comes first, so the rest repeats.
+// DefaultLimit is the default maximum number of requests per Service, which
+// takes some seconds at the default rate. Requests that are decided for
+// distinct reasons are selected first, so those beyond the limit only repeat
+// them.
 const DefaultLimit = 200
 
 const hbonePort = 15008
 
-// searched is how many requests are made before the most telling ones are chosen.
+// maxGeneratedRequests is the maximum number of candidate requests that are
+// generated before the most informative ones are selected.
 const maxGeneratedRequests = 20_000
 
-// Request is one to send, or a connection without HTTP to open, and what has to come of it.
+// A Request is an HTTP request to send, or a TCP connection to open, together
+// with the expected decision.
 type Request struct {
-	ID          string         `json:"id"` // the same as long as the request is
+	ID          string         `json:"id"` // stable as long as the request is the same
 	Service     string         `json:"service"`
-	Address     netip.AddrPort `json:"address"` // that the client dials: the Service's
+	Address     netip.AddrPort `json:"address"` // the Service address that the client dials
 	Query       query.Query    `json:"-"`
-	Description string         `json:"request"` // Query in words
+	Description string         `json:"request"` // Query in human-readable form
 	Allowed     bool           `json:"allowed"`
-	// Policy and Rule decide, or came nearest to allowing a request that none allows; "" if no policy is for it.
+	// Policy names the policy and rule that decide the request. If no ALLOW
+	// rule matches, it names the closest one. It is empty if there is no such
+	// rule.
 	Policy string `json:"policy,omitempty"`
-	// Decides is the policy that matches, as <namespace>/<name>; "" if none does.
+	// MatchingPolicy is the policy that matches the request, as
+	// <namespace>/<name>. It is empty if none matches.
 	MatchingPolicy string `json:"decides,omitempty"`
-	// Why is the verdict's reason in a sentence.
+	// Reason explains the expected decision in one sentence.
 	Reason string `json:"why"`
 }
 
-// LeftOut is what a plan does without.
+// An Omission describes requests to a Service that are not sent, and the
+// reason.
 type Omission struct {
 	Service      string `json:"service"`
 	Reason       string `json:"why"`
-	RequestCount int    `json:"requests"` // 0: all of the Service
+	RequestCount int    `json:"requests"` // 0 if the whole Service is omitted
 }
 
-// Plan is what to ask a waypoint.
+// A Plan lists the requests to send to a waypoint and those that were omitted.
 type Plan struct {
 	Gateway   string     `json:"gateway"`
 	Requests  []Request  `json:"requests"`
 	Omissions []Omission `json:"leftOut,omitempty"`
 }
 
-// Make reads from the configuration what to ask. The same input gives the same plan.
+// NewPlan generates the test requests for the policies in set. The same input
+// always yields the same plan.
 func NewPlan(set *manifest.Set, o Options) (*Plan, error) {
 	o.Limit = cmp.Or(o.Limit, DefaultLimit)
 	p := &Plan{Gateway: o.Gateway}
@@ -120,8 +138,10 @@ func NewPlan(set *manifest.Set, o Options) (*Plan, error) {
 	return p, nil
 }
 
-// served is what the waypoint that is asked decides by for a Service; nil if the way there does not lead through it. Where the configuration leaves open which
-// waypoint it is, it is this one.
+// waypointTarget returns the policy target that the waypoint named gateway
+// evaluates for the Service called name. It returns nil if requests to the
+// Service do not pass that waypoint. If the configuration does not determine
+// the Service's waypoint, it is assumed to be gateway.
 func waypointTarget(set *manifest.Set, name, gateway string) (*manifest.Target, error) {
 	o := proxypath.Options{TargetOptions: manifest.TargetOptions{For: name}, SkipNameCheck: true}
 	plan, err := proxypath.Find(set, o)
@@ -145,7 +165,7 @@ func waypointTarget(set *manifest.Set, name, gateway string) (*manifest.Target, 
 			}
 		}
 	}
-	return nil, nil //nolint:nilnil // as said
+	return nil, nil //nolint:nilnil // a nil target is a valid result
 }
 
 func (p *Plan) addOmission(service, reason string, requests int) {
@@ -158,17 +178,18 @@ func (p *Plan) addOmission(service, reason string, requests int) {
 	p.Omissions = append(p.Omissions, Omission{service, reason, requests})
 }
 
-// judge decides for one Service as the waypoint should.
+// A servicePlanner generates the requests for one Service and computes the
+// decisions that the waypoint should make.
 type servicePlanner struct {
 	set          *manifest.Set
 	opts         *Options
 	object       istio.Object
-	name         string // of it
+	name         string // the Service, as Service/<namespace>/<name>
 	vip          netip.Addr
 	pathOptions  pathnorm.Options
 	policies     []istio.Policy
-	trustDomains []string    // domains
-	chain        authz.Chain // of the ports that are asked
+	trustDomains []string
+	chain        authz.Chain // compiled for the current protocol
 }
 
 func (p *Plan) addService(set *manifest.Set, target *manifest.Target, name string, o *Options) error {
@@ -221,7 +242,9 @@ func (p *Plan) addService(set *manifest.Set, target *manifest.Target, name strin
 	return nil
 }
 
-// find makes the requests for a Service's ports that speak HTTP, or with as.TCP for those that do not.
+// generateRequests returns the candidate requests for the given ports of a
+// Service. They are TCP connections if as.TCP is set, and HTTP requests
+// otherwise. Requests that cannot be sent are recorded in p.Omissions.
 func (p *Plan) generateRequests(j *servicePlanner, as istio.Target, ports []uint16) ([]candidateRequest, error) {
 	if len(ports) == 0 {
 		return nil, nil
@@ -267,7 +290,8 @@ func (p *Plan) generateRequests(j *servicePlanner, as istio.Target, ports []uint
 	return candidates, nil
 }
 
-// usualPath is what is asked for where no policy cares: something that may be sent.
+// defaultPath returns the path to use when no policy constrains the path. It
+// prefers a path that the options permit.
 func (j *servicePlanner) defaultPath() string {
 	if len(j.opts.Paths) == 0 {
 		return "/"
@@ -275,7 +299,8 @@ func (j *servicePlanner) defaultPath() string {
 	return strings.TrimSuffix(j.opts.Paths[0], "*")
 }
 
-// cannot says why a request cannot be tried, or may not be; "" if it can.
+// omitReason returns the reason why q cannot be tested or must not be sent. It
+// returns "" if q can be sent.
 func (j *servicePlanner) omitReason(q *query.Query) string {
 	identity := strings.Split(strings.TrimPrefix(q.Source, "spiffe://"), "/")
 	switch {
@@ -299,7 +324,8 @@ func (j *servicePlanner) omitReason(q *query.Query) string {
 	return ""
 }
 
-// may tells whether a request may be sent, whatever becomes of it.
+// isPermitted reports whether the options permit sending q, regardless of the
+// expected decision.
 func (j *servicePlanner) isPermitted(q *query.Query) bool {
 	if j.opts.SendAll || slices.ContainsFunc(j.opts.ProbeServices, func(p string) bool {
 		prefix, all := strings.CutSuffix(p, "*")
@@ -308,7 +334,8 @@ func (j *servicePlanner) isPermitted(q *query.Query) bool {
 		return true
 	}
 	return !q.TCP && slices.ContainsFunc(j.opts.Paths, func(allowed string) bool {
-		// What the application makes of dots and escapes is its business, so only plain paths are sure to be what they look like.
+		// An application may interpret dot segments and escapes in its own way,
+		// so only a plain path is certain to be within the permitted paths.
 		asked, _, _ := strings.Cut(q.Path, "?")
 		if strings.Contains(asked, "%") || path.Clean(asked) != asked && path.Clean(asked)+"/" != asked {
 			return false
@@ -318,7 +345,8 @@ func (j *servicePlanner) isPermitted(q *query.Query) bool {
 	})
 }
 
-// decided is a request with what it is decided by.
+// A candidateRequest is a request together with a key that identifies the
+// reason for its decision.
 type candidateRequest struct {
 	Request
 	decisionKey string
@@ -349,7 +377,10 @@ func (j *servicePlanner) decide(q query.Query) (d candidateRequest, skipReason s
 	return d, ""
 }
 
-// comeAsSomebody puts a service account that there is in the place of one that is made up, if the request is then decided in the same way.
+// useExistingAccount replaces the client of d with an existing service account
+// if the generated one does not exist, provided that the request is still
+// decided for the same reason. If no such account is found, it returns a reason
+// to omit the request.
 func (j *servicePlanner) useExistingAccount(d candidateRequest) (as candidateRequest, skipReason string) {
 	parts := strings.Split(strings.TrimPrefix(d.Query.Source, "spiffe://"), "/")
 	if j.opts.ServiceAccounts == nil || slices.Contains(j.opts.ServiceAccounts, parts[2]+"/"+parts[4]) {
@@ -363,7 +394,8 @@ func (j *servicePlanner) useExistingAccount(d candidateRequest) (as candidateReq
 			far = append(far, account)
 		}
 	}
-	const maxAccounts = 10 // that one of them is in no policy
+	// Among this many accounts, one is likely not named in any policy.
+	const maxAccounts = 10
 	for _, account := range slices.Concat(near[:min(maxAccounts, len(near))], far[:min(maxAccounts, len(far))]) {
 		namespace, name, _ := strings.Cut(account, "/")
 		q := d.Query
@@ -376,13 +408,16 @@ func (j *servicePlanner) useExistingAccount(d candidateRequest) (as candidateReq
 	return d, "the client's service account does not exist in the cluster"
 }
 
-// text is a request in words. Where it comes from and goes to is the same for all.
+// describeQuery returns q in human-readable form. It omits the IP addresses,
+// which are the same for all requests to a Service.
 func describeQuery(q query.Query) string {
 	q.SourceIP, q.RemoteIP, q.DestinationIP = netip.Addr{}, netip.Addr{}, netip.Addr{}
 	return q.String()
 }
 
-// because says what settled a verdict, in words and as a key that tells one way of being decided from another.
+// describeDecision explains the decision in x. It returns the reason as a
+// sentence, the name of the matching or closest rule, and a key that is equal
+// for requests that are decided for the same reason.
 func describeDecision(x *authz.ChainExplanation) (reason, policy, key string) {
 	v := &x.Verdict
 	if v.Policy != "" {
@@ -392,7 +427,7 @@ func describeDecision(x *authz.ChainExplanation) (reason, policy, key string) {
 	if v.Allowed {
 		return "no policy denies it", "", ""
 	}
-	// An ALLOW stage that nothing matched.
+	// No rule of an ALLOW stage matched.
 	set := x.Stages[v.Stage].Enforced
 	if set.Nearest < 0 {
 		return "no ALLOW policy matches", "", ""
@@ -411,7 +446,9 @@ func describeDecision(x *authz.ChainExplanation) (reason, policy, key string) {
 		cmp.Or(strings.Join(asked, ", "), "request")), name, key
 }
 
-// choose takes at most so many, of each way to be decided the first, then of each the second, and so on.
+// selectRequests returns at most limit of the requests in all, in their
+// original order. It selects the first request for each decision key, then the
+// second for each key, and so on.
 func selectRequests(all []candidateRequest, limit int) []candidateRequest {
 	round := make([]int, len(all))
 	seen := map[string]int{}

@@ -51,7 +51,8 @@ func mustPlan(t *testing.T, o Options) *Plan {
 	return p
 }
 
-// Nothing is sent that was not allowed, and what is not sent is said.
+// TestPlanOmitsUnpermittedRequests verifies that a plan contains only requests
+// that the options permit, and that it lists the omitted ones.
 func TestPlanOmitsUnpermittedRequests(t *testing.T) {
 	p := mustPlan(t, Options{})
 	for _, reason := range []string{"could have side effects", "the connection would reach an application"} {
@@ -95,7 +96,8 @@ func TestOnlyIDSelectsOneRequest(t *testing.T) {
 	}
 }
 
-// A Service whose way leads through another waypoint, or around all of them, is none of this one's.
+// TestPlanSkipsServicesOfOtherWaypoints verifies that a plan excludes Services
+// that use another waypoint or no waypoint.
 func TestPlanSkipsServicesOfOtherWaypoints(t *testing.T) {
 	text := testMeshYAML
 	for _, service := range []string{"own", "none"} {
@@ -140,7 +142,9 @@ spec: {gatewayClassName: istio-waypoint}
 	}
 }
 
-// Policies speak of clients that a cluster need not have: another one that is decided for in the same way does as well.
+// TestPlanUsesExistingServiceAccounts verifies that a generated client that
+// does not exist in the cluster is replaced by an existing one that gets the
+// same decision.
 func TestPlanUsesExistingServiceAccounts(t *testing.T) {
 	accounts := []string{"default/default", "shop/default", "web/default"}
 	allowed := 0

@@ -10,7 +10,8 @@ import (
 	"text/tabwriter"
 )
 
-// row is a policy's rule with what was asked about it.
+// A summaryRow counts the outcomes of the requests that test one policy rule
+// for one Service.
 type summaryRow struct {
 	service, policy            string
 	total, agreed              int
@@ -45,7 +46,7 @@ func summarize(results []Result) []*summaryRow {
 	return all
 }
 
-// Count is how many results have an outcome.
+// CountOutcome returns the number of results whose outcome is o.
 func CountOutcome(results []Result, o Outcome) (n int) {
 	for i := range results {
 		if results[i].Outcome == o {
@@ -55,7 +56,8 @@ func CountOutcome(results []Result, o Outcome) (n int) {
 	return n
 }
 
-// Text writes the results as a table by policy and rule, and each difference with the flags that ask it again.
+// WriteText writes a table of the results by Service and policy rule. It then
+// lists each request that differed or failed, with the flag that reruns it.
 func WriteText(w io.Writer, p *Plan, results []Result) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "SERVICE\tPOLICY\tREQUESTS\tAGREE\tDIFFER\tFAILED\tNOT TRIED")
@@ -78,7 +80,8 @@ func WriteText(w io.Writer, p *Plan, results []Result) error {
 	return err
 }
 
-// Show writes a plan: what would be sent.
+// WriteTable writes the requests that p would send, followed by those that it
+// omits.
 func (p *Plan) WriteTable(w io.Writer) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "ID\tSERVICE\tREQUEST\tEXPECTED\tBECAUSE")
@@ -94,7 +97,8 @@ func (p *Plan) WriteTable(w io.Writer) error {
 	return err
 }
 
-// untried is the plan with what turned out not to be possible.
+// withUntriedRequests returns a plan whose omissions are those of p plus the
+// results with the outcome [NotTried].
 func withUntriedRequests(p *Plan, results []Result) *Plan {
 	all := &Plan{Omissions: slices.Clone(p.Omissions)}
 	for i := range results {
@@ -125,7 +129,7 @@ func decisionName(allowed bool) string {
 	return "deny"
 }
 
-// The JUnit format as CI systems read it.
+// These types model the JUnit XML format that CI systems read.
 type (
 	junitSuite struct {
 		XMLName  xml.Name    `xml:"testsuite"`
@@ -148,7 +152,7 @@ type (
 	}
 )
 
-// JUnit writes the results for a CI system: a test for each request.
+// WriteJUnit writes the results as JUnit XML, with one test case per request.
 func WriteJUnit(w io.Writer, p *Plan, results []Result) error {
 	s := junitSuite{
 		Name: "waypoint " + p.Gateway, Tests: len(results),

@@ -7,31 +7,38 @@ import (
 	"time"
 )
 
-// Outcome of a request.
+// An Outcome classifies the result of a test request.
 type Outcome string
 
-// The outcomes.
+// These are the possible outcomes of a test request.
 const (
-	Agrees   Outcome = "agrees"    // the waypoint decides as the policies say
-	Differs  Outcome = "differs"   // it does not
-	NotTried Outcome = "not tried" // the client's certificate cannot be had, or no policy was asked
-	Failed   Outcome = "failed"    // there was no answer
+	Agrees  Outcome = "agrees"  // the decision matches the policies
+	Differs Outcome = "differs" // the decision differs from the policies
+	// NotTried means that the decision could not be tested, for example because
+	// no client certificate was available or because the request was rejected
+	// before policies were evaluated.
+	NotTried Outcome = "not tried"
+	Failed   Outcome = "failed" // no response was received
 )
 
-// Result is what came of a request.
+// A Result is the outcome of sending one Request.
 type Result struct {
 	Request
 	Outcome Outcome `json:"outcome"`
 	Status  int     `json:"status,omitempty"`
-	Got     string  `json:"got,omitempty"` // in words, where Outcome is not Agrees
+	Got     string  `json:"got,omitempty"` // explanation, unless Outcome is Agrees
 
-	connReset bool // a connection without HTTP
+	connReset bool // the TCP connection was reset
 }
 
-// DefaultPerSecond is a pace that no waypoint notices.
+// DefaultPerSecond is the default number of requests per second. It is low
+// enough not to affect a waypoint.
 const DefaultPerSecond = 20
 
-// Run sends the requests of a plan, so many in a second. It ends early with the context.
+// Run sends the requests of p through c, at perSecond requests per second, and
+// returns their results. If perSecond is not positive, Run uses
+// [DefaultPerSecond]. If ctx is canceled, Run returns the results so far and an
+// error.
 func Run(ctx context.Context, p *Plan, c *Client, perSecond float64) ([]Result, error) {
 	if perSecond <= 0 {
 		perSecond = DefaultPerSecond
@@ -39,7 +46,7 @@ func Run(ctx context.Context, p *Plan, c *Client, perSecond float64) ([]Result, 
 	pace := time.NewTicker(time.Duration(float64(time.Second) / perSecond))
 	defer pace.Stop()
 	all := make([]Result, len(p.Requests))
-	missing := map[string]error{} // identities that cannot be had
+	missing := map[string]error{} // identities without a certificate
 	connections := newLimitedGroup()
 	defer connections.Wait()
 	for i := range p.Requests {
@@ -59,7 +66,9 @@ func Run(ctx context.Context, p *Plan, c *Client, perSecond float64) ([]Result, 
 		switch {
 		case missing[id] != nil:
 			r.Outcome, r.Got = NotTried, missing[id].Error()
-		case r.Query.TCP: // it takes a while to see that nothing happens
+		case r.Query.TCP:
+			// Watch connections concurrently, because it takes a while to see
+			// that one stays open.
 			connections.Go(func() {
 				f, err := c.probeConnection(ctx, &r.Request, probePayload)
 				r.finish(err, func() { r.recordConnOutcome(f) })
@@ -74,7 +83,8 @@ func Run(ctx context.Context, p *Plan, c *Client, perSecond float64) ([]Result, 
 	return all, nil
 }
 
-// done judges what came, if anything did.
+// finish marks r as failed if err is not nil, and otherwise calls record to set
+// the outcome.
 func (r *Result) finish(err error, record func()) {
 	if err != nil {
 		r.Outcome, r.Got = Failed, err.Error()

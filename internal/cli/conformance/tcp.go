@@ -11,53 +11,65 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A connection without HTTP gets no answer that says 403. A client sees that its tunnel is reset, which also happens where nobody is behind the Service. What
-// tells the two apart is when it happens:
+// A denied TCP connection gets no 403 response. The client only sees that its
+// tunnel is reset, which also happens when the Service has no endpoints. The
+// timing of the reset can distinguish the two cases:
 //
-//	                       nobody is there        policy refuses           policy allows
-//	Envoy                  reset at once          reset at the first byte  it carries on
-//	this waypoint          reset at once          reset at once            it carries on
+//	            no endpoints     policy denies         policy allows
+//	Envoy       immediate reset  reset at first byte   stays open
+//	gowaypoint  immediate reset  immediate reset       stays open
 //
-// So a reset is a refusal if another client of the same port is let through, or if a connection that says nothing stays open. Otherwise only the waypoint
-// itself can tell, on its admin port.
+// A reset is therefore a denial if another client of the same port is allowed,
+// or if a connection that sends no data stays open. Otherwise, only the
+// waypoint's admin port can reveal the decision.
 
-// carriesOn is how long a tunnel has to last to count as let through. A waypoint resets it within milliseconds; the way to a cluster may take some hundred.
+// minOpenDuration is how long a tunnel must stay open to count as allowed. A
+// waypoint resets a denied tunnel within milliseconds, but the network path to
+// a cluster can add several hundred.
 const minOpenDuration = time.Second
 
-// atOnce is how many connections are watched at the same time: a few, so that waiting for them does not add up. A waypoint takes 100 tunnels on a connection.
+// maxConcurrentConns is the number of TCP connections that are watched at the
+// same time, so that the waits overlap. It is well below the 100 tunnels that a
+// waypoint accepts on one HBONE connection.
 const maxConcurrentConns = 16
 
-// firstByte is what the waypoint, and an application that is let be reached, hear. It has to be something, since Envoy asks no policy before. Protocols made of
-// lines skip an empty one, and those made of messages wait for the rest.
+// probePayload is the data that is sent on a TCP test connection, and that the
+// application receives if the connection is allowed. Some data is required
+// because Envoy evaluates no policy before the first byte. A newline is
+// harmless: line-based protocols skip an empty line, and message-based
+// protocols wait for more data.
 const probePayload = "\n"
 
-// fate is what becomes of a connection.
+// A connOutcome describes how a TCP test connection ended.
 type connOutcome int
 
 const (
-	connWasReset   connOutcome = iota // by the waypoint, or by the application
-	connWasClosed                     // by the application, in order
-	connStayedOpen                    // until we ended it
+	connWasReset   connOutcome = iota // by the waypoint or the application
+	connWasClosed                     // gracefully, by the application
+	connStayedOpen                    // until the client closed it
 )
 
-// connect opens a connection, says something, and tells what becomes of it.
+// probeConnection opens a TCP tunnel for r, sends payload, and returns how the
+// connection ended.
 func (c *Client) probeConnection(ctx context.Context, r *Request, payload string) (connOutcome, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	t, err := c.openTunnel(ctx, r)
-	if isRemoteReset(err) { // so soon after the 200 that it was not seen
+	// The reset followed the CONNECT's 200 so quickly that the 200 was not
+	// seen.
+	if isRemoteReset(err) {
 		return connWasReset, nil
 	}
 	if err != nil {
 		return connWasReset, err
 	}
-	defer func() { _ = t.Close() }() // it has ended, or has had its time
+	defer func() { _ = t.Close() }() // the outcome is already known
 	end := make(chan error, 1)
 	go func() {
 		_, err := io.Copy(io.Discard, t)
 		end <- err
 	}()
-	_, _ = io.WriteString(t, payload) // an error shows in reading
+	_, _ = io.WriteString(t, payload) // any error shows up in the read
 	select {
 	case err := <-end:
 		if isRemoteReset(err) {
@@ -66,9 +78,9 @@ func (c *Client) probeConnection(ctx context.Context, r *Request, payload string
 		return connWasClosed, err
 	case <-time.After(minOpenDuration):
 	}
-	_ = t.CloseWrite() // so that the application sees an end, and no reset
+	_ = t.CloseWrite() // the application sees EOF, not a reset
 	select {
-	case <-end: //nolint:errcheck // how it ends says nothing: it has lasted
+	case <-end: //nolint:errcheck // already allowed, however it ends
 	case <-time.After(minOpenDuration):
 	}
 	return connStayedOpen, nil
@@ -79,7 +91,8 @@ func isRemoteReset(err error) bool {
 	return errors.As(err, &r) && r.Remote
 }
 
-// judgeFate gives the verdict on a connection, or leaves it to settle.
+// recordConnOutcome sets the outcome of r from how its connection ended. A
+// reset is only noted here, and classifyResets decides it later.
 func (r *Result) recordConnOutcome(f connOutcome) {
 	switch {
 	case f == connWasReset:
@@ -91,16 +104,19 @@ func (r *Result) recordConnOutcome(f connOutcome) {
 	}
 }
 
-// judgeReset takes a reset for a refusal.
+// recordDenial sets the outcome of r for a connection whose reset is known to
+// be a denial.
 func (r *Result) recordDenial() {
 	if r.Outcome, r.Got = Agrees, ""; r.Allowed {
 		r.Outcome, r.Got = Differs, "the connection was denied"
 	}
 }
 
-// settle gives the verdicts on connections that were reset, as far as they tell whose doing it was.
+// classifyResets sets the outcome of each connection in all that was reset. A
+// reset counts as a denial if the port is known to have an endpoint. Otherwise
+// the outcome is [NotTried].
 func (c *Client) classifyResets(ctx context.Context, all []Result) {
-	hasEndpoint := map[netip.AddrPort]bool{} // is behind a port
+	hasEndpoint := map[netip.AddrPort]bool{} // keyed by Service address and port
 	for i := range all {
 		if r := &all[i]; r.Query.TCP && (r.Outcome == Agrees || r.Outcome == Differs) {
 			hasEndpoint[r.Address] = true
@@ -113,7 +129,7 @@ func (c *Client) classifyResets(ctx context.Context, all []Result) {
 			unknown = append(unknown, &all[i].Request)
 		}
 	}
-	staysOpen := make([]bool, len(unknown)) // when nothing is said
+	staysOpen := make([]bool, len(unknown)) // when no data is sent
 	connections := newLimitedGroup()
 	for i, r := range unknown {
 		connections.Go(func() {
@@ -137,7 +153,8 @@ func (c *Client) classifyResets(ctx context.Context, all []Result) {
 	}
 }
 
-// group runs functions, atOnce at a time.
+// A limitedGroup is a WaitGroup that runs at most maxConcurrentConns functions
+// at a time.
 type limitedGroup struct {
 	sync.WaitGroup
 	slots chan struct{}
@@ -147,7 +164,7 @@ func newLimitedGroup() *limitedGroup {
 	return &limitedGroup{slots: make(chan struct{}, maxConcurrentConns)}
 }
 
-// Go waits for room and starts f.
+// Go waits for a free slot and then calls f in a new goroutine.
 func (g *limitedGroup) Go(f func()) {
 	g.slots <- struct{}{}
 	g.WaitGroup.Go(func() {

@@ -16,13 +16,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// Command is kubectl with the flags that choose a cluster, such as kubectl, --context, lab.
+// A Command is the kubectl executable followed by the flags that select a
+// cluster, such as {"kubectl", "--context", "lab"}.
 type Command []string
 
-// Default is plain kubectl.
+// Default runs kubectl with no extra flags.
 var Default = Command{"kubectl"}
 
-// Line is a call as people type it.
+// CommandLine returns the kubectl invocation with args as a shell-quoted
+// string.
 func (c Command) CommandLine(args ...string) string {
 	var words []string
 	for _, a := range c.withArgs(args) {
@@ -33,10 +35,11 @@ func (c Command) CommandLine(args ...string) string {
 
 func (c Command) withArgs(args []string) []string { return append(c[:len(c):len(c)], args...) }
 
-// Run returns what a call prints. The error has what kubectl said.
+// Run runs kubectl with args and the given standard input, and returns its
+// standard output. The error includes kubectl's error message.
 func (c Command) Run(ctx context.Context, stdin string, args ...string) ([]byte, error) {
 	all := c.withArgs(args)
-	cmd := exec.CommandContext(ctx, all[0], all[1:]...) //nolint:gosec // the user's own command
+	cmd := exec.CommandContext(ctx, all[0], all[1:]...) // the user chooses this command
 	var stderr bytes.Buffer
 	cmd.Stderr, cmd.Stdin = &stderr, strings.NewReader(stdin)
 	cmd.WaitDelay = time.Second
@@ -47,7 +50,8 @@ func (c Command) Run(ctx context.Context, stdin string, args ...string) ([]byte,
 	return out, nil
 }
 
-// Get reads objects into a list of them, which has a field items.
+// Get runs "kubectl get -o json" with args and decodes the output into list,
+// which is typically a struct with an Items field.
 func (c Command) Get(ctx context.Context, list any, args ...string) error {
 	b, err := c.Run(ctx, "", append([]string{"get", "-o", "json"}, args...)...)
 	if err != nil {
@@ -56,7 +60,7 @@ func (c Command) Get(ctx context.Context, list any, args ...string) error {
 	return json.Unmarshal(b, list)
 }
 
-// ForbiddenError reports that the API server denied a request for lack of a
+// A ForbiddenError reports that the API server denied a request for lack of a
 // permission.
 type ForbiddenError struct {
 	Verb, Resource string
@@ -75,8 +79,9 @@ func IsForbidden(err error) bool {
 
 var forbiddenPattern = regexp.MustCompile(`cannot (\w+) resource \\?"([^"\\]+)`)
 
-// failed returns the error for a failed call. It does not wrap err, because
-// kubectl's exit code must not become that of this process.
+// commandError returns the error for a failed kubectl invocation. It does not
+// wrap an exit error, because kubectl's exit code must not become the exit code
+// of this process.
 func (c Command) commandError(args []string, err error, stderr *bytes.Buffer) error {
 	if errors.Is(err, exec.ErrNotFound) {
 		return fmt.Errorf("%w: install kubectl, or set its path with --kubectl", err)

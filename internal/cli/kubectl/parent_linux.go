@@ -5,7 +5,8 @@ import (
 	"syscall"
 )
 
-// exitWithParent makes the kernel stop cmd even if this process is killed.
+// exitWithParent makes the kernel kill cmd when this process exits, even if
+// this process is itself killed.
 func exitWithParent(cmd *exec.Cmd) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 }

@@ -21,7 +21,7 @@ func (c Command) Stream(ctx context.Context, line func(string), args ...string) 
 	defer runtime.UnlockOSThread()
 
 	all := c.withArgs(args)
-	cmd := exec.CommandContext(ctx, all[0], all[1:]...) //nolint:gosec // the user's own command
+	cmd := exec.CommandContext(ctx, all[0], all[1:]...) // the user chooses this command
 	var stderr bytes.Buffer
 	cmd.Stderr, cmd.WaitDelay = &stderr, time.Second
 	exitWithParent(cmd)
@@ -35,7 +35,8 @@ func (c Command) Stream(ctx context.Context, line func(string), args ...string) 
 	// If kubectl is a wrapper script, its child may keep the pipe open.
 	defer context.AfterFunc(ctx, func() { _ = out.Close() })()
 	lines := bufio.NewScanner(out)
-	lines.Buffer(nil, 4<<20) // A line may hold a whole Kubernetes object.
+	// A line may hold a whole Kubernetes object.
+	lines.Buffer(nil, 4<<20)
 	for lines.Scan() {
 		line(lines.Text())
 	}
@@ -47,7 +48,7 @@ func (c Command) Stream(ctx context.Context, line func(string), args ...string) 
 
 // A Tunnel is a running kubectl port-forward.
 type Tunnel struct {
-	// Address is the loopback host:port that is forwarded.
+	// Address is the local loopback host:port that kubectl forwards.
 	Address string
 
 	cancel context.CancelFunc
@@ -63,8 +64,8 @@ func (t *Tunnel) Close() {
 	<-t.done
 }
 
-// forwardTimeout limits the start of a port-forward, which hangs if the pod's
-// node is unreachable.
+// forwardTimeout limits the time for a port-forward to start. Starting one
+// hangs if the pod's node is unreachable.
 const forwardTimeout = 20 * time.Second
 
 // Forward forwards a free loopback port to a port of target, such as pod/NAME
@@ -78,7 +79,9 @@ func (c Command) Forward(ctx context.Context, namespace, target string, port int
 	go func() {
 		defer close(t.done)
 		defer cancel()
-		err = c.Stream(ctx, func(line string) { // Forwarding from 127.0.0.1:40123 -> 15008
+		// kubectl prints a line such as "Forwarding from 127.0.0.1:40123 ->
+		// 15008".
+		err = c.Stream(ctx, func(line string) {
 			if rest, ok := strings.CutPrefix(line, "Forwarding from "); ok && len(listening) == 0 {
 				address, _, _ := strings.Cut(rest, " ")
 				listening <- address

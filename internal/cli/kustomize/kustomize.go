@@ -1,4 +1,5 @@
-// Package kustomize builds kustomizations as kubectl does, where that needs nothing but the files at hand: no other program, and no network.
+// Package kustomize builds kustomizations as kubectl does, provided that they
+// need only local files. It runs no other program and does not use the network.
 package kustomize
 
 import (
@@ -14,7 +15,8 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// Build returns the objects that `kubectl kustomize` makes of a folder, as YAML. An error says what it would take besides.
+// Build returns the YAML that "kubectl kustomize" would print for dir. It
+// returns an error if the kustomization needs anything other than local files.
 func Build(dir string) ([]byte, error) {
 	if err := checkLocal(dir, map[string]bool{}); err != nil {
 		return nil, err
@@ -26,7 +28,9 @@ func Build(dir string) ([]byte, error) {
 	return objects.AsYaml()
 }
 
-// local returns an error if a kustomization, or one that it builds on, names something that is not in a folder of this machine: kustomize would fetch it.
+// checkLocal returns an error if the kustomization in dir, or one that it
+// includes, refers to anything that is not a local file or directory. kustomize
+// would try to fetch such a reference.
 func checkLocal(dir string, seen map[string]bool) error {
 	if dir = filepath.Clean(dir); seen[dir] {
 		return nil
@@ -43,7 +47,7 @@ func checkLocal(dir string, seen map[string]bool) error {
 	}
 	for _, list := range [][]string{
 		k.Resources, k.Bases, k.Components, k.Generators, k.Transformers, k.Validators, k.Configurations, k.Crds,
-	} { //nolint:staticcheck // bases are old, and still in use
+	} { //nolint:staticcheck // Bases is deprecated but still in use
 		for _, name := range list {
 			path := filepath.Join(dir, name)
 			info, err := os.Stat(path)
@@ -61,16 +65,18 @@ func checkLocal(dir string, seen map[string]bool) error {
 	return nil
 }
 
-// address is what kustomize would fetch in place of a file; a generator's may follow a key, as in key=address.
+// remoteURLPattern matches a file reference that kustomize would fetch over the
+// network. In a generator, the URL may follow a key, as in key=URL.
 var remoteURLPattern = regexp.MustCompile(`(?i)^([^=]*=)?https?://`)
 
-// files are what a kustomization reads besides resources.
+// referencedFiles returns the files that k reads in addition to its resources,
+// such as patches and generator inputs.
 func referencedFiles(k *types.Kustomization) (names []string) {
-	for _, p := range slices.Concat(k.Patches, k.PatchesJson6902) { //nolint:staticcheck // old, and still in use
+	for _, p := range slices.Concat(k.Patches, k.PatchesJson6902) { //nolint:staticcheck // deprecated but still in use
 		names = append(names, p.Path)
 	}
-	for _, p := range k.PatchesStrategicMerge { //nolint:staticcheck // old, and still in use
-		names = append(names, string(p)) // or the patch itself
+	for _, p := range k.PatchesStrategicMerge { //nolint:staticcheck // deprecated but still in use
+		names = append(names, string(p)) // a file name or an inline patch
 	}
 	for _, r := range k.Replacements {
 		names = append(names, r.Path)
@@ -91,7 +97,7 @@ func referencedFiles(k *types.Kustomization) (names []string) {
 
 func readKustomization(dir string) (*types.Kustomization, error) {
 	for _, name := range []string{"kustomization.yaml", "kustomization.yml", "Kustomization"} {
-		b, err := os.ReadFile(filepath.Join(dir, name)) //nolint:gosec // the user's own
+		b, err := os.ReadFile(filepath.Join(dir, name)) // a path that the user supplied
 		if os.IsNotExist(err) {
 			continue
 		}

@@ -41,7 +41,8 @@ func TestBuild(t *testing.T) {
 	}
 }
 
-// Nothing is fetched, however deep the address stands.
+// TestBuildRejectsRemoteReferences verifies that Build fetches no URL,
+// regardless of which field of an included kustomization contains it.
 func TestBuildRejectsRemoteReferences(t *testing.T) {
 	const address = "https://gowaypoint.invalid/policy.yaml"
 	for _, text := range []string{

@@ -1,5 +1,5 @@
 // Package observe reads a mesh's callers from Istio's standard metrics in
-// Prometheus, and decides whether that history shows that policies are safe to
+// Prometheus. From that history, it determines whether policies are safe to
 // enforce.
 package observe
 
@@ -21,39 +21,45 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/traffic"
 )
 
-// Options select what [Read] reads.
+// Options selects the namespaces and the period that [Read] queries.
 type Options struct {
 	Namespaces []string
-	// The period is Since long and ends at Now.
+	// The period ends at Now and has the length Since.
 	Now   time.Time
 	Since time.Duration
-	// Step is the resolution, a whole number of seconds. It must exceed the scrape
-	// interval, because a step without a sample counts as a gap.
+	// Step is the query resolution and must be a whole number of seconds. It
+	// must exceed the scrape interval, because a step without a sample counts
+	// as a gap.
 	Step time.Duration
-	// Progress, if not nil, is called after each slice with the percentage read.
+	// Progress, if not nil, is called with the percentage read so far after
+	// each slice of the period has been queried.
 	Progress func(percent int)
 }
 
 const (
-	// stepsPerSlice is one day at the default step.
+	// stepsPerSlice is the initial number of steps per range query, which is
+	// one day at the default step.
 	stepsPerSlice = 96
-	// maxSteps is a year at the default step. It bounds time and memory.
+	// maxSteps limits the length of a period, and with it the time and memory
+	// used. It is about a year at the default step.
 	maxSteps = 36_000
 )
 
-// A History is the result of [Read].
+// A History holds the calls and the scrape coverage that [Read] found in
+// Prometheus.
 type History struct {
 	traffic.Window
 	Calls []traffic.Call
 
-	// Step i ends at first + i*step.
+	// Step i ends at firstStepEnd + i*step.
 	firstStepEnd time.Time
 	step         time.Duration
 	stepCount    int
 
 	edges map[traffic.Edge]*edgeCounts
-	// proxies has the steps in which Prometheus has a sample from each Deployment of
-	// proxies, by NAMESPACE/NAME, and from any ztunnel.
+	// scrapedSteps records the steps in which Prometheus has a sample from a
+	// proxy. The key is the NAMESPACE/NAME of the proxy's Deployment, or
+	// anyZtunnel for all ztunnels.
 	scrapedSteps map[string]stepSet
 }
 
@@ -84,8 +90,8 @@ func Read(ctx context.Context, p *Prometheus, o Options) (*History, error) {
 	case o.Since/o.Step > maxSteps:
 		return nil, fmt.Errorf("the period has more than %d steps; use a larger --step", maxSteps)
 	}
-	// Query frontends move timestamps to a multiple of the step, which could drop the
-	// newest samples. Aligned steps pass through them unchanged.
+	// Query frontends move timestamps to a multiple of the step, which could
+	// drop the newest samples. Aligned steps pass through them unchanged.
 	endOfStep := func(t time.Time) time.Time {
 		seconds := int64(o.Step.Seconds())
 		return time.Unix((t.Unix()/seconds+1)*seconds, 0).UTC()
@@ -124,7 +130,8 @@ func (h *History) stepAt(t time.Time) int {
 	return min(max(int(math.Ceil(float64(t.Sub(h.firstStepEnd))/float64(h.step))), 0), h.stepCount-1)
 }
 
-// A query is an expression and the handler of each series in its result.
+// A rangeQuery is a PromQL expression and the function that handles each series
+// in its result.
 type rangeQuery struct {
 	expr         string
 	handleSeries func(*model.SampleStream)
@@ -145,16 +152,18 @@ func (h *History) queries() (queries []rangeQuery) {
 			`reporter="waypoint", destination_service_namespace=~` + namespaces,
 			`reporter="destination", destination_workload_namespace=~` + namespaces,
 		} {
-			// increase() misses the first increment of a series, which is all that a
-			// caller that came once leaves behind. Every series that exists therefore
-			// yields a sample, and a new series counts with its whole value.
+			// increase() misses the first increment of a series, which is the
+			// only trace of a client that called once. This query therefore
+			// yields a sample for every series that exists, and counts the
+			// whole value of a new series.
 			text := fmt.Sprintf(
 				`sum by (%[1]s) ((last_over_time(%[2]s) unless last_over_time(%[2]s offset %[3]s)) or increase(%[2]s) or 0 * last_over_time(%[2]s))`,
 				labels, metric+"{"+selector+"}["+step+"]", step)
 			queries = append(queries, rangeQuery{text, func(s *model.SampleStream) { h.addCalls(metric, s) }})
 		}
 	}
-	// The second pair of labels comes from older scrape configurations.
+	// Older scrape configurations use the labels kubernetes_namespace and
+	// kubernetes_pod_name.
 	text := fmt.Sprintf(
 		`count by (component, namespace, pod) (count_over_time(istio_build{component="proxy", namespace=~%[1]s}[%[2]s])) or `+
 			`count by (component, kubernetes_namespace, kubernetes_pod_name) (count_over_time(istio_build{component="proxy", kubernetes_namespace=~%[1]s}[%[2]s])) or `+
@@ -168,7 +177,8 @@ const (
 	closedMetric   = "istio_tcp_connections_closed_total"
 )
 
-// readSlice records nothing unless every query succeeds, so it can be retried.
+// readSlice runs queries for the steps in [from, to) and adds the results to h.
+// It records nothing unless every query succeeds, so it can be retried.
 func (h *History) readSlice(ctx context.Context, p *Prometheus, queries []rangeQuery, from, to int) error {
 	results := make([]model.Matrix, len(queries))
 	var warnings []string
@@ -190,7 +200,8 @@ func (h *History) readSlice(ctx context.Context, p *Prometheus, queries []rangeQ
 	return nil
 }
 
-// label returns the value of a label. Istio writes "unknown" for a missing value.
+// labelValue returns the value of the named label of s. It returns "" for
+// "unknown", which Istio writes for a missing value.
 func labelValue(s *model.SampleStream, name model.LabelName) string {
 	if value := string(s.Metric[name]); value != "unknown" {
 		return value
@@ -221,8 +232,8 @@ func (h *History) addCalls(metric string, s *model.SampleStream) {
 		c = &edgeCounts{steps: make(stepSet, h.stepCount)}
 		h.edges[e] = c
 	}
-	// ztunnel can count a connection as opened before it applies its policies, so the
-	// outcome of a connection is known only once it is closed.
+	// ztunnel can count a connection as opened before it applies its policies,
+	// so the outcome of a connection is known only once it is closed.
 	denied := labelValue(s, "response_code") == "403" || labelValue(s, "response_flags") == "DENY"
 	c.denied = c.denied || denied
 	c.allowed = c.allowed || !denied && metric != openedMetric
@@ -272,8 +283,8 @@ func (h *History) summarize() {
 	h.Gaps = h.gaps(scraped, 0)
 }
 
-// gaps returns the periods without a sample, starting at the given step. The last
-// step has only just begun, so it is never a gap.
+// gaps returns the periods without a sample in scraped, starting at step from.
+// The last step has only just begun, so it is never a gap.
 func (h *History) gaps(scraped stepSet, from int) (gaps []traffic.Period) {
 	for i := from; i < h.stepCount-1; i++ {
 		switch {

@@ -17,8 +17,8 @@ import (
 
 // Prometheus is a client of the Prometheus HTTP API.
 //
-// It does not use client_golang's API client, which drops the isPartial field of
-// compatible servers and cannot limit the size of a response.
+// It does not use client_golang's API client, which drops the isPartial field
+// of compatible servers and cannot limit the size of a response.
 type Prometheus struct {
 	// URL is the server's base URL, without /api/v1.
 	URL *url.URL
@@ -27,14 +27,16 @@ type Prometheus struct {
 	Client *http.Client
 }
 
-// maxResponse limits a response to 256 MiB. A larger one is requested in parts.
+// maxResponseBytes limits a Prometheus response to 256 MiB. A range with a
+// larger response is queried in parts.
 const maxResponseBytes = 256 << 20
 
-// errTooLarge marks an error that a shorter range may avoid.
+// errTooLarge marks a query failure that a shorter time range may avoid.
 var errTooLarge = errors.New("the query exceeded a limit")
 
-// queryRange evaluates query at every step from start to end, inclusive. The
-// warnings mean that the result may be incomplete.
+// queryRange evaluates query at every step from start to end, inclusive. It
+// also returns the server's warnings, which mean that the result may be
+// incomplete.
 func (p *Prometheus) queryRange(
 	ctx context.Context, query string, start, end time.Time, step time.Duration,
 ) (model.Matrix, []string, error) {
@@ -55,7 +57,7 @@ func (p *Prometheus) queryRange(
 	if err != nil {
 		return nil, nil, err
 	}
-	defer func() { _ = resp.Body.Close() }() // The body was only read.
+	defer func() { _ = resp.Body.Close() }() // the body was only read
 	body, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes+1))
 	if err != nil {
 		return nil, nil, fmt.Errorf("read the response from Prometheus: %w", err)
@@ -69,8 +71,8 @@ func (p *Prometheus) queryRange(
 func parseResponse(status int, body []byte) (model.Matrix, []string, error) {
 	var r struct {
 		Status, ErrorType, Error string
-		Warnings                 []string // Unlike "infos", these can mean missing data.
-		IsPartial                bool     // VictoriaMetrics
+		Warnings                 []string // unlike "infos", may mean missing data
+		IsPartial                bool     // set by VictoriaMetrics
 		Data                     struct {
 			ResultType string
 			Result     model.Matrix

@@ -15,18 +15,20 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/traffic"
 )
 
-// A Status says whether a Service's policies are safe to enforce.
+// A Status indicates whether a Service's policies are safe to enforce.
 type Status string
 
-// The statuses. Evidence against enforcement takes precedence over missing evidence.
+// These are the possible statuses. NotYet, which means that there is evidence
+// against enforcement, takes precedence over CannotTell, which means that
+// evidence is missing.
 const (
 	Ready      Status = "READY"
 	NotYet     Status = "NOT YET"
 	CannotTell Status = "CANNOT TELL"
 )
 
-// A Result is the status of one Service or ServiceEntry, or of a workload that is
-// called without one.
+// A Result is the readiness of one Service or ServiceEntry, or of a workload
+// that is called directly.
 type Result struct {
 	Target string `json:"for"`
 	Status Status `json:"status"`
@@ -37,23 +39,27 @@ type Result struct {
 
 // A Reason explains why a Service is not ready.
 type Reason struct {
-	// Kind is denied, new-caller, undecided, gap, no-traffic, cronjob or incomplete.
+	// Kind is denied, new-caller, undecided, gap, no-traffic, cronjob or
+	// incomplete.
 	Kind    string `json:"kind"`
 	Message string `json:"message"`
 }
 
-// A Check compares policies with a [History].
+// A Check evaluates policies against the calls in a [History] to determine
+// whether they are safe to enforce.
 type Check struct {
-	// Policies must not have dry-run annotations: see [EnforceAll].
+	// Policies are the policies to evaluate. They must not have dry-run
+	// annotations; see [EnforceAll].
 	Policies *traffic.Replayer
 	// StableFor is how long the history must be free of gaps and new callers.
 	StableFor time.Duration
-	// IgnoreCronJobs lists CronJobs as NAMESPACE/NAME.
+	// IgnoreCronJobs lists the CronJobs, as NAMESPACE/NAME, that are not
+	// treated as potential callers.
 	IgnoreCronJobs []string
 }
 
-// EnforceAll removes the dry-run annotation from every policy in set. It must be
-// called before the policies are evaluated.
+// EnforceAll removes the dry-run annotation from every policy in set. It must
+// be called before the policies are evaluated.
 func EnforceAll(set *manifest.Set) {
 	for i := range set.Policies {
 		p := &set.Policies[i]
@@ -76,7 +82,8 @@ func Namespaces(set *manifest.Set) []string {
 	return slices.Sorted(maps.Keys(all))
 }
 
-// subject collects the evidence about one destination.
+// A destination collects the observed calls to one Service or workload, and its
+// result.
 type destination struct {
 	*Result
 	object istio.Object
@@ -96,7 +103,7 @@ func (s *destination) addReason(kind, format string, args ...any) {
 }
 
 // Run returns a result for every destination to which a policy applies, and the
-// names of the other destinations.
+// names of the destinations that have no policy.
 func (c *Check) Run(h *History) (results []Result, unprotected []string) {
 	set := c.Policies.Set
 	subjects := map[string]*destination{}
@@ -154,7 +161,8 @@ func (c *Check) Run(h *History) (results []Result, unprotected []string) {
 	return results, unprotected
 }
 
-// enforcers returns the proxies in front of o that have a policy.
+// enforcingProxies returns the proxies on the paths to o that enforce at least
+// one policy.
 func (c *Check) enforcingProxies(o istio.Object) (proxies []proxypath.Proxy, err error) {
 	set := c.Policies.Set
 	plan, err := proxypath.Find(set, proxypath.Options{
@@ -178,8 +186,9 @@ func (c *Check) enforcingProxies(o istio.Object) (proxies []proxypath.Proxy, err
 	return proxies, nil
 }
 
-// checkGaps reports periods in which Prometheus has no sample from an enforcing
-// proxy. It returns the first step in which every such proxy had one.
+// checkGaps adds a reason to s for the periods in which Prometheus has no
+// sample from an enforcing proxy. It returns the first step by which every such
+// proxy had been scraped.
 func (c *Check) checkGaps(s *destination, h *History, enforcers []proxypath.Proxy) (firstScraped int) {
 	scraped := map[string]stepSet{}
 	for _, p := range enforcers {
@@ -221,7 +230,9 @@ func (c *Check) checkCalls(s *destination, h *History, firstScraped int) {
 	received := false
 	for _, call := range s.calls {
 		if call.Denied {
-			continue // Enforcing the policies cannot break it.
+			// This call is already denied, so enforcing the policies cannot
+			// break it.
+			continue
 		}
 		received = true
 		e, client := call.Entry(), call.Source
@@ -259,7 +270,8 @@ func (c *Check) checkCalls(s *destination, h *History, firstScraped int) {
 	}
 	s.Callers = len(firstSeen)
 	for _, client := range slices.Sorted(maps.Keys(firstSeen)) {
-		// A caller in the first step with data may be much older.
+		// A caller that appears in the first step with data may have been
+		// calling for much longer.
 		if first := firstSeen[client]; first.After(h.End.Add(-c.StableFor)) && first.After(h.stepEnd(firstScraped)) {
 			s.addReason("new-caller", "%s first called within the last %s, so more callers may appear", client,
 				model.Duration(c.StableFor))
@@ -267,8 +279,8 @@ func (c *Check) checkCalls(s *destination, h *History, firstScraped int) {
 	}
 }
 
-// checkCronJobs reports the jobs that might not have run yet and would not be
-// allowed.
+// checkCronJobs adds a reason to s for each of jobs that the policies might not
+// allow. These jobs run so rarely that the history may not include their calls.
 func (c *Check) checkCronJobs(s *destination, jobs []manifest.CronJob) {
 	policies := *c.Policies
 	policies.TargetOptions.For = s.Target

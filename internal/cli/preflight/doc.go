@@ -1,7 +1,13 @@
-// Package preflight says, before an Envoy waypoint is replaced, what would stay the same, what would differ in a way that somebody could notice, and
-// what would be refused.
+// Package preflight predicts the effect of replacing an Envoy waypoint with
+// gowaypoint. For each service, it reports whether the behavior would stay the
+// same, differ noticeably, or fail closed.
 //
-// [Read] reads the config_dump of the Envoy that runs today, [Check] compiles it as our waypoint would and tells by service what it does not honour, and
-// [Result.Text] is that for people. Who asks for a setting stands in the configuration itself: istiod notes VirtualServices and DestinationRules in
-// metadata, and names policies in their rules. For the rest the kind of field tells the kind of object.
+// [Read] parses the config_dump of the running Envoy. [Check] compiles that
+// configuration as gowaypoint would and lists the unsupported settings by
+// service. [Result.Text] formats the result for the user.
+//
+// The resource that configures a setting is found in the xDS itself: istiod
+// records VirtualServices and DestinationRules in metadata, and policies in the
+// names of their rules. For other settings, the type of the field determines
+// the kind of resource.
 package preflight

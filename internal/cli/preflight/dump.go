@@ -24,23 +24,28 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 )
 
-// MaxSize is how large a dump may be, in bytes. With ten thousand services and their endpoints one has some 200 MB.
+// MaxDumpBytes is the size limit for a config_dump. A dump with ten thousand
+// services and their endpoints is about 200 MB.
 const MaxDumpBytes = 1 << 30
 
-// Dump is what a config_dump holds of what istiod has sent.
+// A Dump holds the node and the istiod-provided resources of an Envoy
+// config_dump.
 type Dump struct {
 	Node      *corev3.Node
 	Resources config.Resources
-	// asks are the users' objects that istiod names in a resource, or in one filter chain of it.
+	// sourceObjects lists the user's Kubernetes objects that istiod names in
+	// each resource or filter chain.
 	sourceObjects map[resourcePart][]string
-	// unknown tells of fields and types that are newer than this program.
+	// unknownFieldErrors has the decoding errors for fields and types that are
+	// newer than this binary.
 	unknownFieldErrors []string
 }
 
-// part is a resource, or a filter chain of a listener.
+// A resourcePart identifies an xDS resource, or one filter chain of a listener.
 type resourcePart struct{ typeURL, name, chain string }
 
-// section is one element of configs, whatever its type.
+// A dumpSection is one element of a config_dump's "configs" list. It has the
+// fields of all section types that this package reads.
 type dumpSection struct {
 	Type      string `json:"@type"`
 	Bootstrap struct {
@@ -71,10 +76,12 @@ type clusterState struct {
 	Cluster json.RawMessage `json:"cluster"`
 }
 
-// somebody is the node of a dump without its bootstrap part. What is compiled does not depend on its name.
+// defaultNodeID is the node ID for a dump that has no bootstrap section. The
+// compiled configuration does not depend on the ID.
 const defaultNodeID = "waypoint~127.0.0.1~waypoint.default~default.svc.cluster.local"
 
-// Read reads a config_dump, as Envoy's admin port and istioctl proxy-config all give it, in JSON or YAML.
+// Read parses a config_dump in JSON or YAML, as produced by Envoy's admin port
+// or by "istioctl proxy-config all".
 func Read(r io.Reader) (*Dump, error) {
 	data, err := io.ReadAll(io.LimitReader(r, MaxDumpBytes+1))
 	if err != nil {
@@ -121,10 +128,10 @@ func (d *Dump) readSection(s *dumpSection) error {
 	case "ListenersConfigDump":
 		for _, l := range s.Listeners {
 			errs = append(errs, d.addResource(config.TypeListener, l.Active.Listener),
-				d.addResource(config.TypeListener, l.Warming.Listener)) // the newer one counts
+				d.addResource(config.TypeListener, l.Warming.Listener)) // warming replaces active
 		}
 	case "ClustersConfigDump":
-		for _, c := range slices.Concat(s.Clusters, s.Warming) { // likewise
+		for _, c := range slices.Concat(s.Clusters, s.Warming) { // warming replaces active
 			errs = append(errs, d.addResource(config.TypeCluster, c.Cluster))
 		}
 	case "EndpointsConfigDump":
@@ -143,7 +150,8 @@ func (d *Dump) readSection(s *dumpSection) error {
 	return errors.Join(errs...)
 }
 
-// add takes a resource in. One that is not active yet has no text.
+// addResource decodes raw and adds the resource to d. It ignores an empty raw,
+// which is the case for a listener that has no active or no warming state.
 func (d *Dump) addResource(typeURL string, raw json.RawMessage) error {
 	if len(raw) == 0 {
 		return nil
@@ -172,11 +180,14 @@ func resourceName(m proto.Message) string {
 	return ""
 }
 
-// ownType is the type of a resource, which stands beside its fields.
+// leadingTypeField matches the "@type" key that precedes a resource's fields in
+// a config_dump.
 var leadingTypeField = regexp.MustCompile(`^\s*\{\s*"@type"\s*:\s*"[^"]*"\s*,?`)
 
-// read decodes a message. An extension of a type that nobody here knows is one without fields: what it comes to is for the compiler to say. Where
-// Envoy's messages are newer than this program, what is unknown is noted, and the rest is read.
+// decodeMessage decodes the JSON in raw into a message. An extension of an
+// unknown type is decoded without its fields, and the compiler later decides
+// how to treat it. If Envoy's messages are newer than this binary, the unknown
+// fields are recorded in d and the rest is decoded.
 func (d *Dump) decodeMessage(raw json.RawMessage, into proto.Message) error {
 	if len(raw) == 0 {
 		return nil
@@ -205,7 +216,8 @@ func (d *Dump) decodeMessage(raw json.RawMessage, into proto.Message) error {
 	return nil
 }
 
-// hollow leaves nothing but their type of messages whose type is unknown.
+// stripUnknownTypes returns raw with all fields except "@type" removed from
+// every message whose type is unknown.
 func stripUnknownTypes(raw []byte) ([]byte, error) {
 	var tree any
 	decoder := json.NewDecoder(bytes.NewReader(raw))
@@ -236,10 +248,12 @@ func stripUnknownTypes(raw []byte) ([]byte, error) {
 	return json.Marshal(tree)
 }
 
-// anyType knows every type, those that it has never heard of as messages without fields.
+// A lenientResolver is a protobuf type resolver that treats each unknown type
+// as a message without fields.
 type lenientResolver struct{ *protoregistry.Types }
 
-// FindMessageByURL never fails for want of a type.
+// FindMessageByURL returns the message type for url, or an empty message type
+// if url is unknown.
 func (a lenientResolver) FindMessageByURL(url string) (protoreflect.MessageType, error) {
 	t, err := a.Types.FindMessageByURL(url)
 	if errors.Is(err, protoregistry.NotFound) {
@@ -248,7 +262,8 @@ func (a lenientResolver) FindMessageByURL(url string) (protoreflect.MessageType,
 	return t, err
 }
 
-// askers notes which objects a resource was made of, and each filter chain of a listener.
+// recordSourceObjects records the Kubernetes objects from which a resource was
+// generated. For a listener, it records them per filter chain.
 func (d *Dump) recordSourceObjects(typeURL, name string, raw json.RawMessage) {
 	var l struct {
 		Chains []json.RawMessage `json:"filter_chains"`
@@ -267,7 +282,9 @@ func (d *Dump) recordSourceObjects(typeURL, name string, raw json.RawMessage) {
 	}
 }
 
-// madeOf finds the objects of which istiod has made something: in metadata their path in the API, and policies in the names of their rules.
+// sourceObjectPattern matches istiod's references to the Kubernetes objects
+// that it translated: API paths in metadata, and policy names in RBAC rule
+// names.
 var sourceObjectPattern = regexp.MustCompile(
 	`"/apis/[^/"]+/[^/"]+/namespaces/([^/"]+)/([^/"]+)/([^/"]+)"|"(?:istio-ext-authz-)?ns\[([^\]"]+)\]-policy\[([^\]"]+)\]-rule`)
 
@@ -284,8 +301,10 @@ func findSourceObjects(raw []byte) (out []string) {
 	return out
 }
 
-// object is what people call what istiod calls /namespaces/NAMESPACE/KIND/NAME. Of a route of the Gateway API istiod makes a VirtualService with
-// the route's name in its own.
+// sourceObjectName returns the user-facing name of the object that istiod
+// refers to as /namespaces/NAMESPACE/KIND/NAME. istiod translates a Gateway API
+// route to a VirtualService whose name starts with the route's name, so that
+// name is mapped back to the route.
 func sourceObjectName(kind, namespace, name string) string {
 	kinds := map[string]string{"virtual-service": "VirtualService", "destination-rule": "DestinationRule"}
 	if rest, made := strings.CutSuffix(name, "~istio-autogenerated-k8s-gateway"); made {

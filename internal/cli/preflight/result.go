@@ -14,40 +14,48 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 )
 
-// Result is what would become of the services of a waypoint.
+// A Result describes how gowaypoint would serve the services of an Envoy
+// waypoint.
 type Result struct {
-	// Services are all that the waypoint serves, by host name. What concerns every service stands under the name "".
+	// Services lists all services of the waypoint, sorted by host name.
+	// Findings that apply to every service are in an entry whose Host is "".
 	Services []Service `json:"services"`
-	// Remarks tell what is done in another way without harm.
+	// Remarks lists the harmless differences.
 	Remarks []Remark `json:"remarks,omitempty"`
 }
 
-// Remark is something that is done in another way, in a number of parts of the configuration.
+// A Remark describes a harmless difference from Envoy, and how many parts of
+// the configuration it applies to.
 type Remark struct {
 	Text      string `json:"text"`
 	PartCount int    `json:"parts"`
-	// Part is one of them.
+	// ExamplePart names one of the affected parts of the configuration.
 	ExamplePart string `json:"part"`
 }
 
-// Service is one of them. Without findings it would be served as now.
+// A Service is one service of the waypoint. A service without findings would be
+// served as it is by Envoy.
 type Service struct {
 	Host     string    `json:"host"`
 	Findings []Finding `json:"findings,omitempty"`
 }
 
-// Finding is a setting that would not work as in Envoy.
+// A Finding is a setting that would not work as it does in Envoy.
 type Finding struct {
-	// Refused: requests that the setting concerns would be refused. Otherwise they pass, and somebody could notice a difference.
+	// FailsClosed is true if the requests that the setting applies to would be
+	// rejected. Otherwise they are served, with a noticeable difference.
 	FailsClosed bool `json:"refused"`
-	// What says what it is, and Why what would come of it.
+	// Setting names the field or resource, and Effect describes how gowaypoint
+	// would treat it.
 	Setting string `json:"what"`
 	Effect  string `json:"why"`
-	// Asked is who asks for it: objects by name, or the kind of object that it must be.
+	// ConfiguredBy names the Kubernetes objects that configure the setting, or
+	// only their kind if their names are unknown.
 	ConfiguredBy []string `json:"asked,omitempty"`
 }
 
-// Check compiles the configuration as a waypoint would that has these extensions.
+// Check compiles the configuration in d as a gowaypoint binary with the given
+// extensions would, and returns the differences from Envoy.
 func Check(d *Dump, extensions []extend.Extension) (*Result, error) {
 	report, findings, err := waypoint.DryRun(waypoint.Config{
 		Node: d.Node, Compressors: brotli.Libraries(), Extensions: extensions,
@@ -87,7 +95,8 @@ func Check(d *Dump, extensions []extend.Extension) (*Result, error) {
 		if _, name, ok := strings.Cut(r.Resource, ", filter chain "); ok {
 			chain = name
 		}
-		if p := (resourcePart{r.TypeURL, r.Name, chain}); !failsClosed[p] { // its fields have not told already
+		// Not already reported for one of its fields.
+		if p := (resourcePart{r.TypeURL, r.Name, chain}); !failsClosed[p] {
 			add(cmp.Or(chain, r.Name), Finding{
 				FailsClosed: true, Setting: r.Resource, Effect: r.Reason, ConfiguredBy: d.sourceObjects[p],
 			})
@@ -120,7 +129,7 @@ func boolToInt(failsClosed bool) int {
 	return 0
 }
 
-// chains are the names of all filter chains, as the keys of a set.
+// chainNames returns the set of all filter chain names in d.
 func (d *Dump) chainNames() config.ResourceSet {
 	out := config.ResourceSet{}
 	for p := range d.sourceObjects {
@@ -131,10 +140,12 @@ func (d *Dump) chainNames() config.ResourceSet {
 	return out
 }
 
-// ofService is how istiod names clusters and filter chains: DIRECTION|PORT|SUBSET|HOST.
+// serviceNamePattern matches istiod's names for a service's clusters and filter
+// chains, DIRECTION|PORT|SUBSET|HOST, and captures the host.
 var serviceNamePattern = regexp.MustCompile(`^[a-z-]+\|\d+\|[^|]*\|([^|]+)$`)
 
-// host is the service that a cluster or chain is of; "" if it is of all.
+// serviceHost returns the host of the service that the named cluster or filter
+// chain belongs to. It returns "" if all services share the cluster or chain.
 func serviceHost(name string) string {
 	if m := serviceNamePattern.FindStringSubmatch(name); m != nil {
 		return m[1]
@@ -142,7 +153,9 @@ func serviceHost(name string) string {
 	return ""
 }
 
-// kinds tell which kind of object asks for a field, by the beginning of the message's name. The first that fits counts.
+// objectKindsByMessage maps a prefix of an xDS message name to the kind of
+// Kubernetes object that configures the message's fields. The first matching
+// prefix applies.
 var objectKindsByMessage = []struct{ message, kind string }{
 	{"envoy.extensions.filters.http.wasm.", "WasmPlugin"},
 	{"envoy.extensions.filters.network.wasm.", "WasmPlugin"},
@@ -164,7 +177,9 @@ var objectKindsByMessage = []struct{ message, kind string }{
 	{"envoy.extensions.transport_sockets.", "DestinationRule"},
 }
 
-// asked says who asks for a field: of the objects that istiod names beside it those of the right kind, else the kind.
+// configuringObjects returns the Kubernetes objects that configure the xDS
+// field at path. These are the objects in named that have the relevant kind. If
+// there are none, it returns a description of the kind instead.
 func configuringObjects(path string, named []string) []string {
 	for _, k := range objectKindsByMessage {
 		if !strings.HasPrefix(path, k.message) {

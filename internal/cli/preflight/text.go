@@ -7,8 +7,9 @@ import (
 	"strings"
 )
 
-// Counts are the numbers of services that would be served as now, with a difference, and with something refused. What concerns every service
-// counts for each.
+// Counts returns the numbers of services that would be unchanged, would differ,
+// and would fail closed. A finding that applies to all services counts for each
+// of them.
 func (r *Result) Counts() (same, differ, failClosed int) {
 	var all Service
 	for _, s := range r.Services {
@@ -30,7 +31,8 @@ func (r *Result) Counts() (same, differ, failClosed int) {
 	return same, differ, failClosed
 }
 
-// Text is the result for people. Names and values of the configuration stand in it without control characters.
+// Text returns the result in human-readable form. Control characters in names
+// and values from the configuration are replaced with spaces.
 func (r *Result) Text() string {
 	var b strings.Builder
 	printed := map[string]bool{}
@@ -64,7 +66,8 @@ func (r *Result) Text() string {
 	return b.String()
 }
 
-// shown is how many services with the same findings are named. The rest is a number.
+// maxHostsShown is the number of services that are named for one set of
+// findings. The rest are only counted.
 const maxHostsShown = 3
 
 func formatFindings(list []Finding) string {
@@ -83,7 +86,8 @@ func formatFindings(list []Finding) string {
 	return b.String()
 }
 
-// plain is text on one line.
+// stripControlChars replaces control, line-separator and bidirectional
+// formatting characters in s with spaces, so that s prints on one line.
 func stripControlChars(s string) string {
 	return strings.Map(func(r rune) rune {
 		if r < ' ' || r >= 0x7f && r < 0xa0 || r == '\u2028' || r == '\u2029' || r >= 0x202a && r <= 0x202e ||

@@ -19,7 +19,7 @@ import (
 const AdminPort = 15000
 
 // requestTimeout limits a request to the admin port, so that one unresponsive
-// replica delays the others' figures only briefly.
+// replica delays the statistics of the other replicas only briefly.
 const requestTimeout = 5 * time.Second
 
 // A StatusError is a response from the admin port with a status other than 200.
@@ -50,14 +50,15 @@ func openURL(ctx context.Context, url string) (io.ReadCloser, error) {
 		return nil, err
 	}
 	if resp.StatusCode != http.StatusOK {
-		body, _ := io.ReadAll(io.LimitReader(resp.Body, 4096)) // The status is enough without it.
+		body, _ := io.ReadAll(io.LimitReader(resp.Body, 4096)) // the status is enough if this fails
 		_ = resp.Body.Close()
 		return nil, &StatusError{resp.StatusCode, string(body)}
 	}
 	return resp.Body, nil
 }
 
-// Fetch returns the response body of an admin endpoint.
+// Fetch sends a GET request to the admin endpoint at url and returns the
+// response body. A status other than 200 yields a [StatusError].
 func Fetch(ctx context.Context, url string) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -71,7 +72,7 @@ func Fetch(ctx context.Context, url string) ([]byte, error) {
 
 // ReadTap calls emit for each line of the /tap stream at url, including the
 // empty first line and the heartbeats. It returns when the stream ends or emit
-// fails. The error is never nil.
+// fails, and always returns a non-nil error.
 func ReadTap(ctx context.Context, url string, emit func(*admin.TapLine) error) error {
 	body, err := openURL(ctx, url)
 	if err != nil {
@@ -79,7 +80,8 @@ func ReadTap(ctx context.Context, url string, emit func(*admin.TapLine) error) e
 	}
 	defer func() { _ = body.Close() }()
 	lines := bufio.NewScanner(body)
-	lines.Buffer(nil, 1<<20) // A line has several fields of up to 512 bytes.
+	// A line has several fields of up to 512 bytes.
+	lines.Buffer(nil, 1<<20)
 	for lines.Scan() {
 		var line admin.TapLine
 		if err := json.Unmarshal(lines.Bytes(), &line); err != nil {

@@ -107,7 +107,8 @@ func (p *Pod) Running() bool { return p.proxyStatus().State.Running != nil }
 // Terminating reports whether the pod has been deleted.
 func (p *Pod) Terminating() bool { return p.Metadata.DeletionTimestamp != "" }
 
-// Finished reports whether the pod has stopped for good, as an evicted pod has.
+// Finished reports whether the pod has stopped permanently, as an evicted pod
+// has.
 func (p *Pod) Finished() bool {
 	return p.Status.Phase == "Succeeded" || p.Status.Phase == "Failed" || p.Terminating() && !p.Running()
 }
@@ -119,17 +120,20 @@ func (p *Pod) Ready() bool {
 	})
 }
 
-// An Obstacle is the reason why a pod is not ready.
+// A NotReadyReason explains why a pod is not ready.
 type NotReadyReason struct {
-	// Reason is the Kubernetes reason, such as ImagePullBackOff.
+	// Reason is the Kubernetes reason, such as ImagePullBackOff, and Message
+	// has the details.
 	Reason, Message string
-	// Failing is false for the stages of a normal start.
+	// Failing is true if the pod has a problem, and false if it is only going
+	// through a normal start.
 	Failing bool
 }
 
 func (o NotReadyReason) String() string { return strings.TrimSuffix(o.Reason+": "+o.Message, ": ") }
 
-// Obstacle returns the reason why a pod that is not ready is in that state.
+// NotReadyReason returns the reason why the pod is not ready. It is meaningful
+// only if Ready returns false.
 func (p *Pod) NotReadyReason() NotReadyReason {
 	for _, c := range p.Status.Conditions {
 		if c.Type == "PodScheduled" && c.Status == "False" {
@@ -158,7 +162,8 @@ func (p *Pod) NotReadyReason() NotReadyReason {
 	return NotReadyReason{Reason: "ContainerCreating"}
 }
 
-// Hint returns advice for a pod in namespace that is not ready.
+// Hint returns troubleshooting advice for the pod, which is in the given
+// namespace and is not ready.
 func (p *Pod) Hint(namespace string) string {
 	reason := p.NotReadyReason().Reason
 	switch {

@@ -16,11 +16,12 @@ import (
 )
 
 const (
-	// A new pod opens its admin port within moments and receives traffic soon
-	// after, so the first retries are quick.
+	// minRetryDelay and maxRetryDelay bound the backoff for reconnecting to a
+	// replica. The first retries are quick because a new pod opens its admin
+	// port within moments and receives traffic soon after.
 	minRetryDelay, maxRetryDelay = 100 * time.Millisecond, 5 * time.Second
-	// drainInterval is how often a terminating pod is sampled. Requests that it
-	// completes after its last sample are not counted.
+	// drainSampleInterval is how often a terminating pod is sampled. Requests
+	// that the pod completes after its last sample are not counted.
 	drainSampleInterval = 200 * time.Millisecond
 )
 
@@ -49,13 +50,14 @@ type replica struct {
 	tunnel      *kubectl.Tunnel    // nil while disconnected
 	err         error              // why the replica is disconnected, if known
 	terminating bool
-	removed     bool               // the pod is gone, or its container has restarted
-	lastSample  *admin.TopSnapshot // the baseline for the next sample; nil if there is none
+	removed     bool // the pod is gone, or its container has restarted
+	// lastSample is the baseline for the next sample, or nil if there is none.
+	lastSample *admin.TopSnapshot
 }
 
 // Follow connects to the pods of a Gateway and tracks them until Close is
 // called. If gateway is empty, it selects the namespace's only waypoint, or the
-// one named "waypoint". It fails if it cannot connect to any pod.
+// one named "waypoint". It returns an error if no pod can be reached.
 func Follow(ctx context.Context, k kubectl.Command, namespace, gateway string) (*Set, error) {
 	gateway, pods, err := discoverGateway(ctx, k, namespace, gateway)
 	if err != nil {
@@ -75,7 +77,7 @@ func Follow(ctx context.Context, k kubectl.Command, namespace, gateway string) (
 	return s, nil
 }
 
-// discover returns the name and the pods of the Gateway to follow.
+// discoverGateway returns the name and the pods of the Gateway to follow.
 func discoverGateway(ctx context.Context, k kubectl.Command, namespace, gateway string) (string, []Pod, error) {
 	pods, err := listPods(ctx, k, namespace, GatewayLabel)
 	if err != nil {
@@ -131,7 +133,7 @@ func (s *Set) awaitFirstAttempts(ctx context.Context) error {
 		}
 		if !pending {
 			if i := slices.IndexFunc(errs, kubectl.IsForbidden); i >= 0 {
-				return errors.Unwrap(errs[i]) // It is the same for every pod.
+				return errors.Unwrap(errs[i]) // the same error for every pod
 			}
 			return fmt.Errorf("cannot connect to any pod of waypoint %s:\n%w", s.Name(), errors.Join(errs...))
 		}
@@ -152,7 +154,8 @@ func (s *Set) Close() {
 	s.workers.Wait()
 }
 
-// update connects to new pods and disconnects from those that are gone.
+// updateReplicas makes the set match pods: it connects to new pods and
+// disconnects from pods that no longer exist.
 func (s *Set) updateReplicas(ctx context.Context, pods []Pod) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -182,14 +185,16 @@ func (s *Set) updateReplicas(ctx context.Context, pods []Pod) {
 	s.notify()
 }
 
-// maintain keeps a replica connected until ctx is canceled.
+// keepConnected connects to a replica, and reconnects with backoff until ctx is
+// canceled.
 func (s *Set) keepConnected(ctx context.Context, r *replica) {
 	for delay := minRetryDelay; ; delay = min(delay*3/2, maxRetryDelay) {
 		began := time.Now()
 		err := s.connect(ctx, r)
 		s.mu.Lock()
-		// Without a new baseline, all requests of the outage would be counted
-		// in one interval. A pod that is only just starting keeps its zero one.
+		// Discard the baseline, or all requests during the outage would be
+		// counted in one interval. A pod that is only just starting keeps its
+		// zero baseline.
 		if r.tunnel != nil || !s.totals.baselineTaken || delay == maxRetryDelay {
 			r.lastSample = nil
 		}
@@ -239,19 +244,22 @@ func (s *Set) connect(ctx context.Context, r *replica) error {
 	}
 }
 
-// notify wakes those who wait for a change. s.mu must be held.
+// notify wakes the goroutines that wait on s.changed. The caller must hold
+// s.mu.
 func (s *Set) notify() {
 	close(s.changed)
 	s.changed = make(chan struct{})
 }
 
-// sorted returns the replicas by name. s.mu must be held.
+// sortedReplicas returns the replicas sorted by name. The caller must hold
+// s.mu.
 func (s *Set) sortedReplicas() []*replica {
 	return slices.SortedFunc(maps.Values(s.replicas), func(a, b *replica) int { return cmp.Compare(a.name, b.name) })
 }
 
-// coverage describes which replicas a result includes. The results map has a
-// nil error for each included replica. s.mu must be held.
+// coverage describes which replicas are included in a merged result. The
+// results map has a nil error for each included replica. The caller must hold
+// s.mu.
 func (s *Set) coverage(results map[*replica]error) *admin.ReplicaCoverage {
 	c := &admin.ReplicaCoverage{}
 	for _, r := range s.sortedReplicas() {
@@ -260,7 +268,8 @@ func (s *Set) coverage(results map[*replica]error) *admin.ReplicaCoverage {
 		case tried && err == nil:
 			c.Covered++
 		case r.terminating:
-			continue // It has exited, and the API does not show that yet.
+			// The pod has exited, but the API does not show that yet.
+			continue
 		default:
 			reason := cmp.Or(r.err, err, errors.New("connecting"))
 			c.Missing = append(c.Missing, admin.MissingReplica{Pod: r.name, Reason: reason.Error()})
@@ -273,7 +282,8 @@ func (s *Set) coverage(results map[*replica]error) *admin.ReplicaCoverage {
 	return c
 }
 
-// each calls f concurrently for every connected replica and returns its errors.
+// forEachReplica calls f concurrently for every connected replica and returns
+// the error of each call.
 func (s *Set) forEachReplica(f func(*replica, *kubectl.Tunnel) error) map[*replica]error {
 	results := map[*replica]error{}
 	var calls sync.WaitGroup

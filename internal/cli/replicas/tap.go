@@ -10,7 +10,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 )
 
-// tapEvent is a line of one replica's stream, or the error that ended it.
+// A tapEvent is a line from one replica's tap stream, or the error that ended
+// that stream.
 type tapEvent struct {
 	from *replica
 	line *admin.TapLine

@@ -15,7 +15,8 @@ import (
 // Top samples every replica and returns the merged /top response. Its counters
 // never decrease: they keep the requests of replicas that have since exited.
 func (s *Set) Top(ctx context.Context) *admin.TopSnapshot {
-	at := time.Now() // An unresponsive replica must not shift the interval.
+	// An unresponsive replica must not shift the interval.
+	at := time.Now()
 	results := s.forEachReplica(func(r *replica, tunnel *kubectl.Tunnel) error { return s.sample(ctx, r, tunnel) })
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -67,7 +68,7 @@ func (s *Set) sample(ctx context.Context, r *replica, tunnel *kubectl.Tunnel) er
 	defer s.mu.Unlock()
 	if err != nil {
 		if r.tunnel != nil && ctx.Err() == nil {
-			r.lastSample = nil // See maintain.
+			r.lastSample = nil // discard the baseline; see keepConnected
 		}
 		return err
 	}

@@ -12,12 +12,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
 )
 
-// totals accumulates the increases of all replicas' counters. Summing their
-// current values instead would drop whenever a replica exits.
+// counterTotals accumulates the increases of all replicas' counters. A sum of
+// their current values would decrease whenever a replica exits.
 type counterTotals struct {
 	since time.Time
-	// started is set after the first sample of the initial replicas. Their route
-	// counts date from another client's session and are only a baseline.
+	// baselineTaken is set after the first sample of the initial replicas. The
+	// route counts in that sample date from another client's session and serve
+	// only as a baseline.
 	baselineTaken        bool
 	routes               map[metrics.RouteKey]*routeTotals
 	policies             map[admin.PolicyDecisionCount]uint64 // keys have Decisions set to 0
@@ -51,7 +52,8 @@ func newTotals() *counterTotals {
 	}
 }
 
-// increase returns how much a counter has grown, allowing for a reset.
+// counterIncrease returns how much a counter has grown from before to now. If
+// the counter was reset, it returns now.
 func counterIncrease(before, now uint64) uint64 {
 	if now < before {
 		return now
@@ -102,7 +104,8 @@ func addFailures(totals map[failureKey]diagnosis.FailureCount, before, now []dia
 
 func (t *counterTotals) addCallers(before, now *admin.TopSnapshot) {
 	previous := map[metrics.CallerKey]metrics.CallerCounts{}
-	if before.Since.Equal(now.Since) { // Otherwise the proxy has restarted the count.
+	// Otherwise the proxy has restarted the count.
+	if before.Since.Equal(now.Since) {
 		for _, c := range before.Callers {
 			previous[c.CallerKey] = c
 		}
@@ -118,7 +121,8 @@ func (t *counterTotals) addCallers(before, now *admin.TopSnapshot) {
 
 func (t *counterTotals) addRoutes(before, now *admin.TopSnapshot) {
 	previous := map[metrics.RouteKey]metrics.RouteCounts{}
-	if before.Since.Equal(now.Since) { // Otherwise the proxy has restarted the count.
+	// Otherwise the proxy has restarted the count.
+	if before.Since.Equal(now.Since) {
 		for _, r := range before.Routes {
 			previous[r.RouteKey] = r
 		}

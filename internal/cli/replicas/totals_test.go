@@ -10,7 +10,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
 )
 
-// sampleOf returns a /top response with n requests that each took micros.
+// topSample returns a /top response with n requests that each took micros
+// microseconds.
 func topSample(since int64, n, micros uint64) *admin.TopSnapshot {
 	return &admin.TopSnapshot{
 		Since: time.Unix(since, 0),
@@ -25,7 +26,8 @@ func topSample(since int64, n, micros uint64) *admin.TopSnapshot {
 
 func TestTotalsAddHistograms(t *testing.T) {
 	totals := newTotals()
-	totals.add(&admin.TopSnapshot{}, topSample(1, 500, 9000)) // Another client was already watching.
+	// Another client was already watching.
+	totals.add(&admin.TopSnapshot{}, topSample(1, 500, 9000))
 	totals.baselineTaken = true
 	totals.add(topSample(1, 500, 9000), topSample(1, 502, 9000))
 	totals.add(&admin.TopSnapshot{}, topSample(2, 98, 1000)) // A new pod.

@@ -13,12 +13,14 @@ import (
 const (
 	// relistInterval is how often pods are listed if they cannot be watched.
 	relistInterval = 2 * time.Second
-	// watchDuration limits a watch. The list that follows removes any pod that
-	// was deleted between the previous list and the start of the watch.
+	// watchDuration limits how long one watch runs. The list that follows each
+	// watch removes any pod that was deleted between the previous list and the
+	// start of the watch.
 	watchDuration = time.Minute
 )
 
-// track keeps the set in step with the cluster, starting from the given pods.
+// trackPods keeps the set in sync with the cluster until ctx is canceled,
+// starting from the given pods.
 func (s *Set) trackPods(ctx context.Context, pods []Pod) {
 	for mayWatch := true; ctx.Err() == nil; {
 		next := time.Now().Add(relistInterval)
@@ -45,8 +47,8 @@ func (s *Set) trackPods(ctx context.Context, pods []Pod) {
 	}
 }
 
-// watch applies pod events to the set as they arrive. A new pod receives traffic
-// about a second after it starts, which is too soon for polling.
+// watchPods applies pod events to the set as they arrive. Polling would be too
+// slow, because a new pod receives traffic about a second after it starts.
 func (s *Set) watchPods(ctx context.Context, pods []Pod) error {
 	limited, cancel := context.WithTimeout(ctx, watchDuration)
 	defer cancel()

@@ -8,8 +8,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 )
 
-// Delete takes a waypoint away: first every label that leads to it, wherever it is, so that no request is lost, and then the Gateway. A Service that named
-// another one before names it again. Policies and extensions go on naming the Gateway, which does no harm: without any name they would hold for the whole namespace.
+// Delete returns the steps that remove a waypoint. They first remove every
+// label that refers to the waypoint, in any namespace, so that no request is
+// lost, and then delete the Gateway. A Service that named another waypoint
+// before is restored to it.
+//
+// Policies and extensions keep their references to the Gateway. That is
+// harmless, whereas a policy without any target would apply to the whole
+// namespace.
 func Delete(
 	ctx context.Context, k kubectl.Command, f *NamespaceState, waypoint string,
 ) (steps []Step, notes []string, err error) {
@@ -25,7 +31,8 @@ func (f *NamespaceState) planDelete(waypoint string) (steps []Step, notes []stri
 	services := slices.Clone(f.Services)
 	for i := range services {
 		s := &f.Services[i]
-		// If the remaining waypoint does not exist, Lost reports the consequences.
+		// If the remaining waypoint does not exist, UnenforcedAfter reports the
+		// consequences.
 		rest := f.fallbackWaypoint(s, deleted)
 		if returnsTraffic(s, deleted, 0) && rest.namespace == f.namespaceName() && f.findGateway(rest.name) != nil &&
 			!slices.ContainsFunc(checks, func(c Step) bool { return c.readiness.waypoint == rest }) {
@@ -37,7 +44,8 @@ func (f *NamespaceState) planDelete(waypoint string) (steps []Step, notes []stri
 		}
 		services[i] = *handedOver
 	}
-	// The namespace's label comes last of all: whoever named none itself goes by it.
+	// Change the namespace's label last, because every object without a label
+	// inherits it.
 	for _, list := range [][]kubeObject{services, f.meshEntries, f.externalUsers, {f.Namespace}} {
 		for i := range list {
 			o := &list[i]
@@ -78,7 +86,7 @@ func (f *NamespaceState) planDelete(waypoint string) (steps []Step, notes []stri
 		notes = append(notes, "Gateway "+waypoint+" does not exist, but labels still refer to it")
 	case g.Spec.GatewayClassName != waypointClass:
 		return nil, nil, fmt.Errorf("Gateway %s is not a waypoint: its class is %s", waypoint,
-			g.Spec.GatewayClassName) //nolint:staticcheck // a kind's name
+			g.Spec.GatewayClassName) //nolint:staticcheck // capitalized because Gateway is a kind
 	default:
 		steps = append(steps, Step{
 			Args:   []string{"delete", "gateway.gateway.networking.k8s.io", waypoint, "-n", f.namespaceName()},
@@ -98,13 +106,15 @@ func (f *NamespaceState) planDelete(waypoint string) (steps []Step, notes []stri
 	return steps, notes, nil
 }
 
-// without takes those labels away from an object that lead to a waypoint. rest is where it then goes by a label of its own.
+// unbindSteps returns the steps that remove the labels and annotations of o
+// that refer to the deleted waypoint. If the steps restore an earlier waypoint
+// label, rest is that waypoint.
 func (f *NamespaceState) unbindSteps(o *kubeObject, deleted waypointRef) (steps []Step, rest waypointRef) {
 	labels, annotations := jsonObject{}, jsonObject{}
 	if own, _ := labeledWaypoint(o, useWaypointLabel, waypointNamespaceLabel); own == deleted {
 		labels[useWaypointLabel] = previousWaypointLabel(o)
 		if _, exists := o.Metadata.Labels[waypointNamespaceLabel]; exists {
-			labels[waypointNamespaceLabel] = nil // it belongs to the other
+			labels[waypointNamespaceLabel] = nil // it referred to the deleted waypoint
 		}
 		if old, kept := o.Metadata.Annotations[previousWaypointAnnotation]; kept {
 			annotations[previousWaypointAnnotation] = nil

@@ -1,10 +1,13 @@
-// Package rollout puts a waypoint in front of one service account's workloads, moves a share of their traffic to another waypoint, says whether traffic
-// really goes through it, and takes it away again.
+// Package rollout deploys a waypoint for the workloads of one service account,
+// shifts a percentage of their traffic to it, checks that it works, and removes
+// it.
 //
-//	steps, err := rollout.Apply(found, rollout.Options{Namespace: "shop", Account: "cart", Image: "registry.example/gowaypoint/waypoint:0.1.0"})
+//	state, err := rollout.ReadNamespace(ctx, kubectl.Default, "shop")
+//	steps, notes, err := rollout.Apply(state, rollout.Options{Account: "cart", For: "service", Percent: 100, Image: "registry.example/gowaypoint/waypoint:0.1.0"})
 //	for _, s := range steps {
-//		fmt.Println(s.Line(kubectl.Default))
+//		fmt.Println(s.ShellCommand(kubectl.Default))
 //	}
 //
-// Everything is a step that kubectl does, so that people can read it, and do it themselves.
+// Every change is planned as a list of kubectl steps, so that users can review
+// the steps or run them manually.
 package rollout

@@ -14,19 +14,20 @@ const propagationDelay = 2 * time.Second
 
 // A handover moves Services between two waypoints without losing connections.
 //
-// If a Service's label simply changes, istiod updates ztunnel and both waypoints
-// concurrently. For a moment, ztunnel then sends connections to a waypoint that
-// does not have the Service yet, or no longer has it. A canary with weight 0
-// avoids that: it is configured for the Service but receives no traffic. Istio
-// versions before 1.32 ignore the canary, so for them these steps do nothing.
+// If a Service's label simply changes, istiod updates ztunnel and both
+// waypoints concurrently. For a moment, ztunnel then sends connections to a
+// waypoint that does not have the Service yet, or no longer has it. A canary
+// with weight 0 avoids that, because it is configured for the Service but
+// receives no traffic. Istio versions before 1.32 ignore the canary, so these
+// steps have no effect there.
 type handover struct {
 	prepareSteps []Step // configure the waypoint that gains traffic
 	shiftSteps   []Step // move the traffic while both waypoints are configured
 }
 
-// add plans the move of a Service to the given percentage for a waypoint. It
-// returns the Service as it will be after the handover, which leaves only the
-// final labels to be set.
+// addService plans the steps that send percent of the connections of Service s
+// to the waypoint to. It returns the Service as it will be after the handover,
+// when only the final labels remain to be set.
 func (h *handover) addService(f *NamespaceState, s *kubeObject, to waypointRef, percent int) (*kubeObject, error) {
 	own, _ := labeledWaypoint(s, useWaypointLabel, waypointNamespaceLabel)
 	canary, shared := labeledWaypoint(s, canaryLabel, canaryNamespaceLabel)
@@ -35,7 +36,8 @@ func (h *handover) addService(f *NamespaceState, s *kubeObject, to waypointRef, 
 	resumed := own == to && canary == rest && s.Metadata.Annotations[canaryWeightAnnotation] == "0"
 	if rest.namespace != f.namespaceName() || f.findGateway(rest.name) == nil || inheritsCanary ||
 		shared && canary != to && !resumed {
-		return s, nil // There is no second waypoint, or the canary label is in use.
+		// There is no second waypoint, or the canary label is in use.
+		return s, nil
 	}
 	var state jsonObject
 	if err := json.Unmarshal(s.raw, &state); err != nil {
@@ -56,7 +58,8 @@ func (h *handover) addService(f *NamespaceState, s *kubeObject, to waypointRef, 
 	switch {
 	case own == to && percent < 100:
 		prepare(rest)
-		// The waypoints swap roles, so the labels and the weight must change together.
+		// The waypoints swap roles, so the labels and the weight must change
+		// together.
 		record(&h.shiftSteps, patchStep(s, jsonObject{"metadata": jsonObject{
 			"labels":      jsonObject{useWaypointLabel: previousWaypointLabel(s), canaryLabel: to.name},
 			"annotations": jsonObject{canaryWeightAnnotation: weight, previousWaypointAnnotation: nil},
@@ -88,11 +91,13 @@ func (h *handover) steps() (steps []Step) {
 	return steps
 }
 
-// returnsTraffic reports whether setting a waypoint's percentage of a Service
-// sends connections back to the Service's other waypoint.
+// returnsTraffic reports whether giving the waypoint to the specified
+// percentage of Service s moves connections back to the Service's other
+// waypoint.
 func returnsTraffic(s *kubeObject, to waypointRef, percent int) bool {
 	own, _ := labeledWaypoint(s, useWaypointLabel, waypointNamespaceLabel)
 	canary, _ := labeledWaypoint(s, canaryLabel, canaryNamespaceLabel)
-	current, _ := strconv.Atoi(s.Metadata.Annotations[canaryWeightAnnotation]) // Istio ignores an invalid weight, too.
+	// Istio ignores an invalid weight, too.
+	current, _ := strconv.Atoi(s.Metadata.Annotations[canaryWeightAnnotation])
 	return own == to && percent < 100 || canary == to && percent < current
 }

@@ -11,34 +11,49 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 )
 
-// Found is what a namespace has.
+// A NamespaceState is a snapshot of the resources in a namespace that affect
+// its waypoints.
 type NamespaceState struct {
 	Namespace      kubeObject
 	Pods, Services []kubeObject
-	// Timeout limits each wait for a waypoint's pods. Zero means DefaultTimeout.
+	// Timeout limits each wait for a waypoint's pods. Zero means
+	// DefaultTimeout.
 	Timeout time.Duration
 
-	meshEntries   []kubeObject // ServiceEntries and WorkloadEntries, which can name a waypoint as Services do
-	gateways      []kubeObject
-	policies      []kubeObject // AuthorizationPolicies and RequestAuthentications, those of Istio's own namespace too
-	extensions    []kubeObject // of extensionKinds
-	externalUsers []kubeObject // of other namespaces, which name a waypoint of this one
+	// meshEntries are the ServiceEntries and WorkloadEntries, which can use a
+	// waypoint as Services do.
+	meshEntries []kubeObject
+	gateways    []kubeObject
+	// policies are the AuthorizationPolicies and RequestAuthentications of this
+	// namespace and of Istio's root namespace.
+	policies   []kubeObject
+	extensions []kubeObject // objects of extensionKinds
+	// externalUsers are the objects in other namespaces whose labels name a
+	// waypoint of this namespace.
+	externalUsers []kubeObject
 
-	networkPolicies      []kubeObject
-	extensionErrors      []string // why some of what may refuse requests is not here
-	crossNamespaceErrors []string // why it is not known what other namespaces have
+	networkPolicies []kubeObject
+	// extensionErrors are the errors from reading resources that could deny
+	// requests at a waypoint.
+	extensionErrors []string
+	// crossNamespaceErrors are the errors from reading other namespaces.
+	crossNamespaceErrors []string
 
-	// get reads the owner of a pod, or of an owner.
+	// getObject reads one object from the namespace. It is used to follow the
+	// owner references of pods.
 	getObject func(kind, name string) (*kubeObject, error)
 }
 
-// required are the kinds without which nothing can be said.
+// requiredKinds are the resource kinds that must be readable for any command to
+// work.
 const requiredKinds = "pods,services,gateways.gateway.networking.k8s.io,authorizationpolicies.security.istio.io,requestauthentications.security.istio.io"
 
-// rootNamespace is where policies for all waypoints are, unless MeshConfig names another.
+// rootNamespace is Istio's default root namespace, which holds the mesh-wide
+// policies. MeshConfig can name a different one.
 const rootNamespace = "istio-system"
 
-// Find reads what a namespace has, and what may hold for its waypoints.
+// ReadNamespace reads the resources of a namespace, along with the mesh-wide
+// policies that may apply to its waypoints.
 func ReadNamespace(ctx context.Context, k kubectl.Command, namespace string) (*NamespaceState, error) {
 	f := &NamespaceState{getObject: func(kind, name string) (*kubeObject, error) {
 		var o kubeObject
@@ -63,7 +78,7 @@ func ReadNamespace(ctx context.Context, k kubectl.Command, namespace string) (*N
 	return f, nil
 }
 
-// add puts objects where they belong.
+// addObjects appends each object to the list of f for its kind.
 func (f *NamespaceState) addObjects(objects []kubeObject) {
 	lists := map[string]*[]kubeObject{
 		"Pod": &f.Pods, "Service": &f.Services, "Gateway": &f.gateways, "ServiceEntry": &f.meshEntries,
@@ -79,7 +94,8 @@ func (f *NamespaceState) addObjects(objects []kubeObject) {
 	}
 }
 
-// readOthers finds what other namespaces send to a waypoint of this one. Only a Gateway that lets them can be used so.
+// readExternalUsers finds the objects in other namespaces whose labels name
+// waypoint. They can use the waypoint only if its Gateway permits that.
 func (f *NamespaceState) readExternalUsers(ctx context.Context, k kubectl.Command, waypoint string) {
 	for _, label := range []string{useWaypointLabel, canaryLabel} {
 		var all objectList
@@ -96,7 +112,8 @@ func (f *NamespaceState) readExternalUsers(ctx context.Context, k kubectl.Comman
 	}
 }
 
-// in is the namespace that an object is in, or that it is.
+// namespace returns the namespace that o is in, or the name of o if it is a
+// Namespace.
 func (o *kubeObject) namespace() string {
 	if o.Kind == "Namespace" {
 		return o.Metadata.Name
@@ -106,12 +123,16 @@ func (o *kubeObject) namespace() string {
 
 func (f *NamespaceState) namespaceName() string { return f.Namespace.Metadata.Name }
 
-// place is a waypoint by namespace and name; the zero value is none.
+// A waypointRef identifies a waypoint by namespace and name. The zero value
+// means no waypoint.
 type waypointRef struct{ namespace, name string }
 
 func (p waypointRef) String() string { return p.namespace + "/" + p.name }
 
-// led is the waypoint that an object's labels name for itself; named is false if they name none, not even "none".
+// labeledWaypoint returns the waypoint that o's own labels name, given the keys
+// of the name label and the namespace label. The result named reports whether
+// the name label is present. It is true for the value "none", for which the
+// waypoint is the zero value.
 func labeledWaypoint(o *kubeObject, label, namespaceLabel string) (p waypointRef, named bool) {
 	name, named := o.Metadata.Labels[label]
 	if name == "" || name == "none" {
@@ -120,7 +141,8 @@ func labeledWaypoint(o *kubeObject, label, namespaceLabel string) (p waypointRef
 	return waypointRef{cmp.Or(o.Metadata.Labels[namespaceLabel], o.namespace()), name}, true
 }
 
-// waypointOf is the waypoint of a Service or pod: its own, or that of the namespace.
+// waypointOf returns the waypoint of a Service or pod: the one that its own
+// label names, or else that of the namespace.
 func (f *NamespaceState) waypointOf(o *kubeObject) waypointRef {
 	if p, named := labeledWaypoint(o, useWaypointLabel, waypointNamespaceLabel); named {
 		return p
@@ -128,13 +150,15 @@ func (f *NamespaceState) waypointOf(o *kubeObject) waypointRef {
 	return f.namespaceWaypoint()
 }
 
-// inherited is the waypoint of whoever names none.
+// namespaceWaypoint returns the waypoint that the namespace's label names.
+// Objects without a waypoint label inherit it.
 func (f *NamespaceState) namespaceWaypoint() waypointRef {
 	p, _ := labeledWaypoint(&f.Namespace, useWaypointLabel, waypointNamespaceLabel)
 	return p
 }
 
-// gateway finds one of the namespace; nil if it is not there.
+// findGateway returns the namespace's Gateway with the given name, or nil if it
+// does not exist.
 func (f *NamespaceState) findGateway(name string) *kubeObject {
 	for i := range f.gateways {
 		if f.gateways[i].Metadata.Name == name {
@@ -144,7 +168,7 @@ func (f *NamespaceState) findGateway(name string) *kubeObject {
 	return nil
 }
 
-// waypoints are the names of the namespace's waypoints.
+// waypointNames returns the names of the namespace's waypoint Gateways.
 func (f *NamespaceState) waypointNames() (names []string) {
 	for i := range f.gateways {
 		if f.gateways[i].Spec.GatewayClassName == waypointClass {
@@ -154,7 +178,8 @@ func (f *NamespaceState) waypointNames() (names []string) {
 	return names
 }
 
-// accounts are the service accounts that pods run as, apart from waypoints.
+// serviceAccounts returns the sorted service accounts of the namespace's pods,
+// excluding gateway pods.
 func (f *NamespaceState) serviceAccounts() []string {
 	all := map[string]bool{}
 	for i := range f.Pods {
@@ -165,7 +190,8 @@ func (f *NamespaceState) serviceAccounts() []string {
 	return slices.Sorted(maps.Keys(all))
 }
 
-// missing tells whether kubectl has said that the cluster does not know a kind: an Istio can be without some.
+// isUnknownKind reports whether err is kubectl's error for a resource kind that
+// the cluster does not have. An Istio installation may lack some kinds.
 func isUnknownKind(err error) bool {
 	return strings.Contains(err.Error(), "the server doesn't have a resource type")
 }

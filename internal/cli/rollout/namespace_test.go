@@ -11,7 +11,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 )
 
-// answers is what the cluster of TestFind says about a kind. Its Istio has no TrafficExtension, and Telemetries are not for everybody.
+// fakeKubectlOutput is the output of the fake kubectl for each resource kind.
+// The fake cluster has no TrafficExtension CRD and forbids reading Telemetries.
 var fakeKubectlOutput = map[string]string{
 	"namespace":                             `{"kind":"Namespace","metadata":{"name":"shop","labels":{"istio.io/use-waypoint":"old"}}}`,
 	requiredKinds:                           `{"items":[{"kind":"Pod","metadata":{"name":"a"}},{"kind":"Gateway","metadata":{"name":"old"}}]}`,
@@ -21,7 +22,9 @@ var fakeKubectlOutput = map[string]string{
 	networkPolicyKind:                       `{"items":[{"kind":"NetworkPolicy","metadata":{"name":"web"}}]}`,
 }
 
-// TestMain makes this program a kubectl, when a test calls it as one. "said FILE FAILS …" notes the call in a file, and fails if the call has a word.
+// TestMain makes the test binary act as a fake kubectl when a test invokes it
+// as one. With the arguments "said FILE WORD ...", it appends the call to FILE
+// and fails if the call contains WORD.
 func TestMain(m *testing.M) {
 	switch {
 	case len(os.Args) > 4 && os.Args[1] == "said":
@@ -48,12 +51,13 @@ func TestMain(m *testing.M) {
 }
 
 func recordCall(file, fails string, args []string) int {
-	f, err := os.OpenFile(file, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600) //nolint:gosec // the test's own
+	// A path that the test chose.
+	f, err := os.OpenFile(file, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
 	if err != nil {
 		return 3
 	}
 	_, err = fmt.Fprintln(f, strings.Join(args, " "))
-	fmt.Println(args[0], "done") // what kubectl has said so far is no reason to go on
+	fmt.Println(args[0], "done") // output must not hide a later failure
 	if err != nil || f.Close() != nil || slices.Contains(args, fails) {
 		return 1
 	}
@@ -75,7 +79,8 @@ func TestReadNamespace(t *testing.T) {
 	}
 }
 
-// Whichever step fails, none after it is done.
+// TestRunStopsAtFirstFailedStep verifies that no step runs after a failed one,
+// whichever step fails.
 func TestRunStopsAtFirstFailedStep(t *testing.T) {
 	f := shopState(t, "waypoint")
 	steps, _, err := Apply(f, Options{Account: "cart", For: "service", Percent: 10, Image: "a/b"})
@@ -87,14 +92,15 @@ func TestRunStopsAtFirstFailedStep(t *testing.T) {
 		marked := slices.Clone(steps)
 		for j := range marked {
 			marked[j].Args = append([]string{marked[j].Args[0], fmt.Sprintf("step-%d", j)}, marked[j].Args[1:]...)
-			marked[j].readiness, marked[j].delay = nil, 0 // The fake kubectl records every step as a call.
+			// The fake kubectl records every step as a call.
+			marked[j].readiness, marked[j].delay = nil, 0
 			if marked[j].Until != nil {
 				marked[j].Until = &OutputCondition{Substring: "done"}
 			}
 		}
 		log := t.TempDir() + "/calls"
 		err := Run(t.Context(), kubectl.Command{os.Args[0], "said", log, fails}, marked, io.Discard, io.Discard)
-		calls, readErr := os.ReadFile(log) //nolint:gosec // the test's own
+		calls, readErr := os.ReadFile(log) // a path that the test chose
 		if err == nil || readErr != nil || strings.Count(string(calls), "\n") != i+1 {
 			t.Errorf("step %d fails: %v, %v, and these were done:\n%s", i, err, readErr, calls)
 		}

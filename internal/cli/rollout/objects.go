@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// The labels and annotations by which Istio is told.
+// These are the labels and annotations that configure Istio's waypoints.
 const (
 	useWaypointLabel       = "istio.io/use-waypoint"
 	waypointNamespaceLabel = "istio.io/use-waypoint-namespace"
@@ -15,13 +15,15 @@ const (
 	waypointForLabel       = "istio.io/waypoint-for"
 	revisionLabel          = "istio.io/rev"
 	proxyImageAnnotation   = "sidecar.istio.io/proxyImage"
-	gatewayNameLabel       = "gateway.networking.k8s.io/gateway-name" // of a waypoint's pods
+	gatewayNameLabel       = "gateway.networking.k8s.io/gateway-name" // set on a waypoint's pods
 	waypointClass          = "istio-waypoint"
-	// before keeps the waypoint that a Service or pod named itself, for the way back.
+	// previousWaypointAnnotation records the waypoint label that a Service or
+	// pod had before the rollout, so that a rollback can restore it.
 	previousWaypointAnnotation = "gowaypoint.io/waypoint-before"
 )
 
-// object has what is read of Kubernetes objects.
+// A kubeObject holds the fields that this package reads from Kubernetes objects
+// of any kind.
 type kubeObject struct {
 	APIVersion string `json:"apiVersion"`
 	Kind       string `json:"kind"`
@@ -34,26 +36,30 @@ type kubeObject struct {
 		DeletionTimestamp string            `json:"deletionTimestamp"`
 	} `json:"metadata"`
 	Spec struct {
-		Selector           any               `json:"selector"`           // of a Service
-		ServiceAccountName string            `json:"serviceAccountName"` // of a Pod
-		TargetRefs         []targetRef       `json:"targetRefs"`         // of a policy or an extension
-		TargetRef          *targetRef        `json:"targetRef"`
-		PodSelector        podSelector       `json:"podSelector"`      // of a NetworkPolicy
-		GatewayClassName   string            `json:"gatewayClassName"` // of a Gateway
-		Listeners          []gatewayListener `json:"listeners"`        // of a Gateway
-		Addresses          any               `json:"addresses"`        // of a Gateway; a ServiceEntry has strings
-		Infrastructure     any               `json:"infrastructure"`   // of a Gateway
-		Type               any               `json:"type"`             // of a Service
+		Selector           any    `json:"selector"`           // of a Service
+		ServiceAccountName string `json:"serviceAccountName"` // of a Pod
+		// Of a policy or an extension.
+		TargetRefs       []targetRef       `json:"targetRefs"`
+		TargetRef        *targetRef        `json:"targetRef"`
+		PodSelector      podSelector       `json:"podSelector"`      // of a NetworkPolicy
+		GatewayClassName string            `json:"gatewayClassName"` // of a Gateway
+		Listeners        []gatewayListener `json:"listeners"`        // of a Gateway
+		// Of a Gateway; a ServiceEntry has strings.
+		Addresses      any `json:"addresses"`
+		Infrastructure any `json:"infrastructure"` // of a Gateway
+		Type           any `json:"type"`           // of a Service
 	} `json:"spec"`
 	Status struct {
 		Conditions []statusCondition `json:"conditions"`
 		Phase      any               `json:"phase"` // of a Pod; owners may use other types
 	} `json:"status"`
 
-	raw json.RawMessage // all of it
+	raw json.RawMessage // the complete object
 }
 
-// UnmarshalJSON keeps the whole object, too: who enforces policies depends on more than is read here.
+// UnmarshalJSON decodes the object and also keeps its complete JSON, because
+// finding the proxies that enforce a policy needs more fields than kubeObject
+// has.
 func (o *kubeObject) UnmarshalJSON(b []byte) error {
 	type plain kubeObject
 	o.raw = slices.Clone(b)
@@ -66,8 +72,9 @@ type gatewayListener struct {
 
 func (l gatewayListener) isHBONE() bool { return l.Protocol == "HBONE" }
 
-// selfManaged reports whether a Gateway's Deployment comes from somewhere other
-// than istiod, such as the Helm chart. Such a Gateway has a Hostname address.
+// isSelfManaged reports whether the Deployment of the Gateway o is created by
+// something other than istiod, such as the Helm chart. Such a Gateway has a
+// Hostname address.
 func (o *kubeObject) isSelfManaged() bool {
 	addresses, _ := o.Spec.Addresses.([]any)
 	return slices.ContainsFunc(addresses, func(a any) bool { return lookupPath(a, "type") == "Hostname" })
@@ -115,7 +122,7 @@ type objectList struct {
 	Items []kubeObject `json:"items"`
 }
 
-// selects tells whether a Service leads to a pod.
+// selectsPod reports whether the selector of the Service o matches pod.
 func (o *kubeObject) selectsPod(pod *kubeObject) bool {
 	selector, _ := o.Spec.Selector.(map[string]any)
 	for name, value := range selector {
@@ -126,7 +133,7 @@ func (o *kubeObject) selectsPod(pod *kubeObject) bool {
 	return len(selector) > 0
 }
 
-// account is the service account that a pod runs as.
+// serviceAccount returns the service account that the pod o runs as.
 func (o *kubeObject) serviceAccount() string {
 	if o.Spec.ServiceAccountName == "" {
 		return "default"
@@ -134,7 +141,8 @@ func (o *kubeObject) serviceAccount() string {
 	return o.Spec.ServiceAccountName
 }
 
-// condition finds one by its type; nil if there is none.
+// findCondition returns o's status condition of the given type, or nil if there
+// is none.
 func (o *kubeObject) findCondition(kind string) *statusCondition {
 	for i := range o.Status.Conditions {
 		if o.Status.Conditions[i].Type == kind {

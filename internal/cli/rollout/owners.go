@@ -7,15 +7,20 @@ import (
 	"strings"
 )
 
-// templates are where owners keep the labels of their pods. Operators have resources of their own; many keep a template as a Deployment does.
+// podTemplatePaths are the paths at which the owners of pods keep the pods'
+// metadata. Operators have custom resources, but many of those have a template
+// like a Deployment's.
 var podTemplatePaths = [][]string{
-	{"spec", "template", "metadata"},                        // Deployment, StatefulSet, DaemonSet, and Argo's Rollout
+	// Deployment, StatefulSet, DaemonSet and Argo Rollout keep it here.
+	{"spec", "template", "metadata"},
 	{"spec", "jobTemplate", "spec", "template", "metadata"}, // CronJob
 	{"spec", "podTemplate", "metadata"},
-	{"spec", "podMetadata"}, // of the Prometheus operator
+	{"spec", "podMetadata"}, // Prometheus operator
 }
 
-// labelPods has pods made with the label that leads to a waypoint; "" takes it away, and gives back the one that they named before.
+// labelPods returns the steps that set the waypoint label in the templates of
+// pods. If waypoint is empty, the steps remove the label or restore its
+// previous value.
 func (f *NamespaceState) labelPods(pods []*kubeObject, waypoint string) (steps []Step, notes []string, err error) {
 	done := map[string]bool{}
 	for _, p := range pods {
@@ -54,8 +59,10 @@ func nestUnder(path []string, value jsonObject) jsonObject {
 	return value
 }
 
-// maker finds who keeps the labels of a pod, and where: the pod itself if nobody has made it, else the outermost of its owners. One further in is changed back by
-// the next.
+// findPodTemplate returns the object that defines the labels of pod, and the
+// path to the pod metadata within it. That object is the outermost owner, or
+// the pod itself if it has no owner. A change to an inner owner would be
+// reverted by its controller.
 func (f *NamespaceState) findPodTemplate(pod *kubeObject) (templateOwner *kubeObject, path []string, err error) {
 	at := pod
 	for {
@@ -68,7 +75,7 @@ func (f *NamespaceState) findPodTemplate(pod *kubeObject) (templateOwner *kubeOb
 		o := at.Metadata.Owners[i]
 		if o.Kind == "Node" {
 			return nil, nil, fmt.Errorf("Pod %s is a static pod: add the label to its manifest on the node",
-				pod.Metadata.Name) //nolint:staticcheck // a kind's name
+				pod.Metadata.Name) //nolint:staticcheck // capitalized because Pod is a kind
 		}
 		if at, err = f.getObject(ownerResourceName(o), o.Name); err != nil {
 			return nil, nil, fmt.Errorf("cannot read the owner of pod %s: %w", pod.Metadata.Name, err)
@@ -81,7 +88,8 @@ func (f *NamespaceState) findPodTemplate(pod *kubeObject) (templateOwner *kubeOb
 	if err := json.Unmarshal(at.raw, &all); err != nil {
 		return nil, nil, err
 	}
-	if ref, ok := lookupPath(all, "spec", "workloadRef").(jsonObject); ok { // a Rollout that takes the template of a Deployment
+	// An Argo Rollout that uses a Deployment's template.
+	if ref, ok := lookupPath(all, "spec", "workloadRef").(jsonObject); ok {
 		name, _ := ref["name"].(string)
 		kind, _ := ref["kind"].(string)
 		if at, err = f.getObject(strings.ToLower(kind), name); err != nil {
@@ -100,7 +108,8 @@ func (f *NamespaceState) findPodTemplate(pod *kubeObject) (templateOwner *kubeOb
 		at.Kind, at.Metadata.Name, useWaypointLabel)
 }
 
-// resource is what kubectl takes for the kind of an owner: Rollout.v1alpha1.argoproj.io.
+// ownerResourceName returns the resource name that kubectl accepts for the kind
+// of o, such as Rollout.v1alpha1.argoproj.io.
 func ownerResourceName(o ownerReference) string {
 	if group, version, ok := strings.Cut(o.APIVersion, "/"); ok {
 		return o.Kind + "." + version + "." + group
@@ -108,7 +117,8 @@ func ownerResourceName(o ownerReference) string {
 	return strings.ToLower(o.Kind)
 }
 
-// look follows a path of fields.
+// lookupPath returns the value at path in the decoded JSON v, or nil if there
+// is none.
 func lookupPath(v any, path ...string) any {
 	for _, field := range path {
 		m, _ := v.(jsonObject)

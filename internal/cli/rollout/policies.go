@@ -10,22 +10,26 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 )
 
-// extensionKinds can name a Gateway as policies do. An EnvoyFilter, a WasmPlugin or a TrafficExtension may be what refuses requests.
+// extensionKinds are the resource kinds, other than policies, that can target a
+// Gateway. An EnvoyFilter, a WasmPlugin or a TrafficExtension can deny
+// requests.
 var extensionKinds = []string{
 	"envoyfilters.networking.istio.io", "wasmplugins.extensions.istio.io", "trafficextensions.extensions.istio.io",
 	"telemetries.telemetry.istio.io",
 }
 
-// entryKinds name a waypoint as Services and pods do.
+// entryKinds are the resource kinds, other than Services and pods, that can use
+// a waypoint.
 var entryKinds = []string{"serviceentries.networking.istio.io", "workloadentries.networking.istio.io"}
 
-// networkPolicies choose pods by labels, and so those of one waypoint.
+// networkPolicyKind is the resource kind of NetworkPolicies. They select pods
+// by label, so one can apply to the pods of a single waypoint.
 const networkPolicyKind = "networkpolicies.networking.k8s.io"
 
-// readExtensions reads the other resources that may apply to a single waypoint.
-// If one call for all kinds fails, it reads each kind separately, because some
-// may not be installed or readable. An error matters only if a Service leaves a
-// waypoint, so it is saved for attach.
+// readExtensions reads the remaining resources that may apply to a single
+// waypoint. If one call for all kinds fails, it reads each kind separately,
+// because some may not be installed or readable. An error matters only if a
+// Service leaves a waypoint, so it is saved for retargetPolicies.
 func (f *NamespaceState) readExtensions(ctx context.Context, k kubectl.Command, namespace string) {
 	kinds := slices.Concat(extensionKinds, entryKinds, []string{networkPolicyKind})
 	var all objectList
@@ -49,12 +53,17 @@ func (f *NamespaceState) readExtensions(ctx context.Context, k kubectl.Command, 
 	}
 }
 
-// attach has whatever names the waypoints that objects go through name another one, too: a policy or a filter that names a Gateway holds for that Gateway
-// alone, and what it refuses would get through the other. These steps come before those that move traffic. Where that cannot be done, nothing moves.
+// retargetPolicies returns the steps that add the waypoint to as a target of
+// every policy and extension that targets a current waypoint of objects. Such a
+// resource applies only to the Gateways that it names, so the new waypoint
+// would otherwise allow requests that the old one denies.
+//
+// These steps must run before any traffic moves. If the resources cannot be
+// retargeted, retargetPolicies returns an error so that no traffic moves.
 func (f *NamespaceState) retargetPolicies(
 	to waypointRef, objects []*kubeObject,
 ) (steps []Step, notes []string, err error) {
-	var oldWaypoints []string // waypoints
+	var oldWaypoints []string
 	for _, moved := range objects {
 		old := f.waypointOf(moved)
 		switch {
@@ -90,7 +99,7 @@ func (f *NamespaceState) retargetPolicies(
 		}
 		spec := jsonObject{"targetRefs": refs}
 		if p.Spec.TargetRef != nil {
-			spec["targetRef"] = nil // only one of the two may be there
+			spec["targetRef"] = nil // targetRef and targetRefs are exclusive
 		}
 		steps = append(steps, patchStep(&p, jsonObject{"spec": spec}))
 		notes = append(notes, fmt.Sprintf("%s %s is patched to also target Gateway %s: add this targetRef to its "+
@@ -99,11 +108,13 @@ func (f *NamespaceState) retargetPolicies(
 	return steps, notes, nil
 }
 
-// mostTargets is what the definitions of all these kinds allow.
+// maxTargetRefs is the maximum number of targetRefs that Istio's CRDs for
+// policies and extensions allow.
 const maxTargetRefs = 16
 
-// guarded refuses to leave a waypoint whose pods have a NetworkPolicy of their own, as long as those of the new one have none. Whom it has to let in, only
-// its author can say.
+// checkNetworkPolicies returns an error if a NetworkPolicy selects the pods of
+// one of oldWaypoints but none selects those of the new waypoint. The policy is
+// not copied, because only its author knows which clients it must admit.
 func (f *NamespaceState) checkNetworkPolicies(oldWaypoints []string, waypoint string) error {
 	policyIndex := func(gateway string) int {
 		return slices.IndexFunc(f.networkPolicies, func(p kubeObject) bool {
@@ -120,7 +131,8 @@ func (f *NamespaceState) checkNetworkPolicies(oldWaypoints []string, waypoint st
 	return nil
 }
 
-// names tells whether a selector chooses the pods of one waypoint by its name.
+// selectsGateway reports whether s selects the pods of the given Gateway by the
+// gateway name label.
 func (s *podSelector) selectsGateway(gateway string) bool {
 	return s.MatchLabels[gatewayNameLabel] == gateway ||
 		slices.ContainsFunc(s.MatchExpressions, func(e matchExpression) bool {
@@ -128,14 +140,16 @@ func (s *podSelector) selectsGateway(gateway string) bool {
 		})
 }
 
-// names tells whether a policy or an extension names a Gateway.
+// targetsGateway reports whether the policy or extension o targets the named
+// Gateway.
 func (o *kubeObject) targetsGateway(gateway string) bool {
 	return slices.ContainsFunc(o.targetRefs(), func(r targetRef) bool {
 		return r.Kind == "Gateway" && r.Name == gateway
 	})
 }
 
-// targets are what a policy or an extension names; targetRef is the older way to name one.
+// targetRefs returns all targets of the policy or extension o, including one in
+// the older singular targetRef field.
 func (o *kubeObject) targetRefs() []targetRef {
 	if o.Spec.TargetRef != nil {
 		return append(slices.Clone(o.Spec.TargetRefs), *o.Spec.TargetRef)

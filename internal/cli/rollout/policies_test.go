@@ -7,7 +7,8 @@ import (
 
 const gatewayRefJSON = `{"group":"gateway.networking.k8s.io","kind":"Gateway","name":"waypoint"}`
 
-// naming are objects that hold for the waypoint of the namespace by its name.
+// gatewayTargetingObjects are policies and extensions that target a Gateway by
+// name, most of them the namespace's waypoint.
 var gatewayTargetingObjects = []string{
 	`{"kind":"AuthorizationPolicy","apiVersion":"security.istio.io/v1","metadata":{"name":"gateway","namespace":"shop"},"spec":{"targetRefs":[` + gatewayRefJSON + `],"rules":[{}]}}`,
 	`{"kind":"RequestAuthentication","apiVersion":"security.istio.io/v1","metadata":{"name":"login","namespace":"shop"},"spec":{"targetRef":` + gatewayRefJSON + `}}`,
@@ -16,7 +17,9 @@ var gatewayTargetingObjects = []string{
 	`{"kind":"WasmPlugin","apiVersion":"extensions.istio.io/v1alpha1","metadata":{"name":"both","namespace":"shop"},"spec":{"targetRefs":[` + gatewayRefJSON + `,{"kind":"Gateway","name":"cart-waypoint"}]}}`,
 }
 
-// What a policy or a filter refuses at the waypoint that a Service leaves is refused at the new one, too, before anything moves.
+// TestApplyRetargetsPoliciesFirst verifies that the policies and extensions of
+// a Service's old waypoint are applied to the new waypoint before any traffic
+// moves.
 func TestApplyRetargetsPoliciesFirst(t *testing.T) {
 	const both = `"targetRefs":[` + gatewayRefJSON +
 		`,{"group":"gateway.networking.k8s.io","kind":"Gateway","name":"cart-waypoint"}]}}'` + "\n"
@@ -34,14 +37,16 @@ func TestApplyRetargetsPoliciesFirst(t *testing.T) {
 	if lost, err := f.UnenforcedAfter(steps); err != nil || len(lost) > 0 {
 		t.Errorf("%v %v", lost, err)
 	}
-	// A share of 0 moves nothing, and so nothing has to hold anywhere else.
+	// At 0% no traffic moves, so no policy needs to be retargeted.
 	o.Percent = 0
 	if steps, _, err = Apply(f, o); err != nil || mutatingCommands(steps) != "apply -f -" {
 		t.Errorf("%v\n%s", err, mutatingCommands(steps))
 	}
 }
 
-// A Service does not leave its waypoint as long as something that holds there cannot be made to hold at the new one.
+// TestRolloutFailsIfProtectionWouldBeLost verifies that a Service is not moved
+// if a resource that applies to its current waypoint cannot be applied to the
+// new one.
 func TestRolloutFailsIfProtectionWouldBeLost(t *testing.T) {
 	for want, change := range map[string]func(*NamespaceState){
 		"waypoint in namespace infra": func(f *NamespaceState) {

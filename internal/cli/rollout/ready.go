@@ -17,9 +17,9 @@ import (
 // for pulling the image on a new node.
 const DefaultTimeout = 2 * time.Minute
 
-// failureGrace is how long a pod may fail before the wait is abandoned. The
-// kubelet retries a pull or a start after 10 seconds, so one transient failure
-// does not stop a rollout.
+// failureGracePeriod is how long a pod may keep failing before the wait is
+// abandoned. The kubelet retries an image pull or a container start after 10
+// seconds, so one transient failure does not stop a rollout.
 const failureGracePeriod = 15 * time.Second
 
 // deployment holds the fields of a Deployment that describe its rollout.
@@ -41,16 +41,17 @@ type deployment struct {
 	} `json:"status"`
 }
 
-// rolledOut reports whether all pods are up to date and available, as kubectl
-// rollout status does.
+// isRolledOut reports whether all pods are up to date and available, by the
+// same criteria as "kubectl rollout status".
 func (d *deployment) isRolledOut() bool {
 	s := &d.Status
 	return s.ObservedGeneration >= d.Metadata.Generation && s.Updated >= d.Spec.Replicas &&
 		s.Replicas == s.Updated && s.Available >= s.Updated
 }
 
-// uses reports whether the pod template has the image. An empty image stands
-// for Istio's default, which applies when the template has no image annotation.
+// usesImage reports whether the pod template has the given image. An empty
+// image means Istio's default, which applies when the template has no image
+// annotation.
 func (d *deployment) usesImage(image string) bool {
 	if image == "" {
 		return d.Spec.Template.Metadata.Annotations[proxyImageAnnotation] == ""
@@ -68,7 +69,7 @@ func (d *deployment) creationError() string {
 	return ""
 }
 
-// workload is the Deployment and the pods of a waypoint.
+// A waypointWorkload is the Deployment and the pods of a waypoint.
 type waypointWorkload struct {
 	deployment *deployment // nil if there is none
 	pods       []replicas.Pod
@@ -110,21 +111,22 @@ func (w *waypointWorkload) readyPodCount() (n int) {
 	return n
 }
 
-// readiness is the condition that a waypoint must meet before it gets traffic.
-// A Programmed Gateway is not enough: istiod sets that condition even if no pod
-// can start.
+// A readinessCondition is the condition that a waypoint must meet before it
+// receives traffic. A Programmed Gateway is not enough, because istiod sets
+// that status even if no pod can start.
 type readinessCondition struct {
 	waypoint waypointRef
 	// image is the image that all pods must run; nil accepts any.
 	image *string
-	// fallback marks a waypoint that traffic returns to. One ready pod is enough,
-	// so that an unfinished rollout there does not block a rollback.
+	// isFallback is true for a waypoint that traffic returns to. One ready pod
+	// is then enough, so that an unfinished rollout of that waypoint does not
+	// block a rollback.
 	isFallback bool
 	timeout    time.Duration
 }
 
-// awaitImage returns a step that waits until all pods of a waypoint are ready
-// and run the image.
+// awaitImageStep returns a step that waits until all pods of the waypoint p are
+// ready and run image. A nil image accepts any image.
 func (f *NamespaceState) awaitImageStep(p waypointRef, image *string) Step {
 	timeout := cmp.Or(f.Timeout, DefaultTimeout)
 	return Step{
@@ -135,7 +137,8 @@ func (f *NamespaceState) awaitImageStep(p waypointRef, image *string) Step {
 	}
 }
 
-// awaitFallback returns a step that waits until a waypoint has a ready pod.
+// awaitFallbackStep returns a step that waits until the waypoint p has a ready
+// pod.
 func (f *NamespaceState) awaitFallbackStep(p waypointRef) Step {
 	timeout := cmp.Or(f.Timeout, DefaultTimeout)
 	return Step{
@@ -147,8 +150,8 @@ func (f *NamespaceState) awaitFallbackStep(p waypointRef) Step {
 	}
 }
 
-// prelude returns the kubectl calls that must precede kubectl rollout status in
-// a script. Without them, it could report on the previous image.
+// scriptPrelude returns the kubectl calls that must precede kubectl rollout
+// status in a script. Without them, it could report on the previous image.
 func (r *readinessCondition) scriptPrelude() (calls [][]string) {
 	wait := func(condition string) {
 		calls = append(calls, []string{
@@ -165,13 +168,14 @@ func (r *readinessCondition) scriptPrelude() (calls [][]string) {
 	return calls
 }
 
-// progress is the state of a waypoint that is being waited for.
+// A readinessState describes how close a waypoint is to meeting a
+// readinessCondition.
 type readinessState struct {
 	done, failing bool
 	message, hint string
 }
 
-// check compares a waypoint's workload with the condition.
+// check evaluates the condition against the waypoint's Deployment and pods.
 func (r *readinessCondition) check(w *waypointWorkload) readinessState {
 	d, ready := w.deployment, w.readyPodCount()
 	switch {
@@ -214,8 +218,9 @@ func (r *readinessCondition) check(w *waypointWorkload) readinessState {
 	return state
 }
 
-// await polls the waypoint until it meets the condition, and reports each
-// change of its state to log.
+// await polls the waypoint with read until it meets the condition, and writes
+// each change of its state to log. It returns an error if the timeout expires
+// or a pod keeps failing.
 func (r *readinessCondition) await(
 	ctx context.Context, read func(context.Context) (*waypointWorkload, error), log io.Writer,
 ) error {

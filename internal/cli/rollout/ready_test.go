@@ -20,8 +20,8 @@ const (
 	noNodeStatus = `{"conditions":[{"type":"PodScheduled","status":"False","reason":"Unschedulable"}]}`
 )
 
-// workloadOf returns a Deployment of one replica with the image, and its pods,
-// which are given as pairs of image and status.
+// newTestWorkload returns a one-replica Deployment with the given image, and
+// its pods, which are given as pairs of image and status.
 func newTestWorkload(t *testing.T, image string, pods ...string) *waypointWorkload {
 	t.Helper()
 	const template = `"metadata":{"name":"p","annotations":{"sidecar.istio.io/proxyImage":%[1]q}},
@@ -100,7 +100,8 @@ func TestAwaitReadiness(t *testing.T) {
 	}
 }
 
-// Each command waits for the waypoint that gains traffic, before any label changes.
+// TestReadinessWaitsPrecedeLabelChanges verifies that each command waits for
+// the waypoint that gains traffic before it changes any label.
 func TestReadinessWaitsPrecedeLabelChanges(t *testing.T) {
 	f := shopState(t, "waypoint")
 	for _, c := range []struct {
@@ -134,13 +135,15 @@ func TestReadinessWaitsPrecedeLabelChanges(t *testing.T) {
 	}
 }
 
-// A waypoint is configured for a Service before it gets the first connection,
-// and stays configured until after the last one.
+// TestHandoverKeepsWaypointsConfigured verifies that a waypoint is configured
+// for a Service before it receives the first connection, and stays configured
+// until after the last one.
 func TestHandoverKeepsWaypointsConfigured(t *testing.T) {
 	f := shopState(t, "waypoint")
 	for _, c := range []struct {
 		percent int
-		want    string // the Service's waypoints at each pause, and at the end
+		// want lists the Service's waypoints at each pause and at the end.
+		want string
 	}{
 		{100, "waypoint 0% cart-waypoint | waypoint 100% cart-waypoint | cart-waypoint"},
 		{0, "cart-waypoint 0% waypoint | waypoint 0% cart-waypoint | waypoint"},

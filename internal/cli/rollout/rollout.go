@@ -10,29 +10,39 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// Options of Apply and Canary.
+// Options configures [Apply] and [Canary].
 type Options struct {
-	// Account is the service account whose pods get the waypoint.
+	// Account is the service account whose pods will use the waypoint.
 	Account string
-	// Waypoint is the Gateway's name; default [WaypointName] of the account.
+	// Waypoint is the name of the Gateway. The default is the [WaypointName] of
+	// Account.
 	Waypoint string
-	// For is the traffic that it takes, as Istio names it: service, workload (what is sent to the pods' own addresses) or all.
+	// For is the traffic type that the waypoint handles, in Istio's terms:
+	// "service", "workload" (traffic sent to pod IPs) or "all".
 	For string
-	// Percent is the share of connections that the Services send through it. The rest goes through the waypoint that they have.
+	// Percent is the percentage of the Services' connections that go through
+	// the waypoint. The remaining connections use the Services' current
+	// waypoint.
 	Percent int
-	// Image is what the waypoint runs, with a slash in it; "" is Istio's own, which is Envoy.
+	// Image is the waypoint's container image, whose name must contain a slash.
+	// If empty, the waypoint runs Istio's default Envoy image.
 	Image string
-	// Revision of the istiod that makes the waypoint; default that of the Services' waypoint, or of the namespace.
+	// Revision is the revision of the istiod that deploys the waypoint. The
+	// default is the revision of the Services' current waypoint, or else that
+	// of the namespace.
 	Revision string
 }
 
-// longestName is what a Service may have, and a label: istiod makes both of the Gateway's name.
+// maxNameLength is the maximum length of a Service name and of a label value.
+// istiod derives both from the Gateway's name.
 const maxNameLength = 63
 
 var serviceNamePattern = regexp.MustCompile(`^[a-z]([-a-z0-9]*[a-z0-9])?$`)
 
-// WaypointName is the Gateway of a service account: its name with -waypoint. What no Service could be called is cut, with a few characters that tell it from
-// others.
+// WaypointName returns the default Gateway name for a service account, which is
+// the account's name followed by "-waypoint". If that is not a valid Service
+// name, it is sanitized and truncated, and a short hash is added to keep it
+// unique.
 func WaypointName(account string) string {
 	name := account + "-waypoint"
 	if len(name) <= maxNameLength && serviceNamePattern.MatchString(name) {
@@ -47,7 +57,8 @@ func WaypointName(account string) string {
 	return strings.TrimRight(name[:min(len(name), maxNameLength-len(end))], "-") + end
 }
 
-// complete fills in the name, and checks it.
+// resolveWaypoint sets o.Waypoint to its default if it is empty, validates the
+// name, and returns a reference to the waypoint.
 func (o *Options) resolveWaypoint(f *NamespaceState) (waypointRef, error) {
 	if o.Waypoint == "" {
 		o.Waypoint = WaypointName(o.Account)
@@ -59,12 +70,14 @@ func (o *Options) resolveWaypoint(f *NamespaceState) (waypointRef, error) {
 	}
 	if g := f.findGateway(o.Waypoint); g != nil && g.Spec.GatewayClassName != waypointClass {
 		return waypointRef{}, fmt.Errorf("Gateway %s already exists and is not a waypoint: its class is %s", o.Waypoint,
-			g.Spec.GatewayClassName) //nolint:staticcheck // a kind's name
+			g.Spec.GatewayClassName) //nolint:staticcheck // capitalized because Gateway is a kind
 	}
 	return waypointRef{f.namespaceName(), o.Waypoint}, nil
 }
 
-// Apply makes a waypoint for the pods that run as a service account, and the Services that lead to them. notes say what else happens.
+// Apply returns the steps that create a waypoint for the pods of a service
+// account and for the Services that select those pods. The notes describe side
+// effects and limitations to the user.
 func Apply(f *NamespaceState, o Options) (steps []Step, notes []string, err error) {
 	if o.For != "service" && o.For != "workload" && o.For != "all" {
 		return nil, nil, fmt.Errorf("invalid --for value %q: must be service, workload or all", o.For)
@@ -128,9 +141,9 @@ func Apply(f *NamespaceState, o Options) (steps []Step, notes []string, err erro
 		"added to their pod templates"), err
 }
 
-// send returns the steps that send a percentage of the Services' connections to
-// a waypoint. All preconditions come first, so that a failed one changes no
-// label. The waits for istiod come last.
+// shiftTraffic returns the steps that send percent of the Services' connections
+// to the waypoint to. All precondition checks are first, so that a failed check
+// changes no label. The waits for istiod are last.
 func (f *NamespaceState) shiftTraffic(services []*kubeObject, to waypointRef, percent int) ([]Step, error) {
 	var checks, changes, waits []Step
 	var h handover
@@ -158,7 +171,8 @@ func (f *NamespaceState) shiftTraffic(services []*kubeObject, to waypointRef, pe
 	return slices.Concat(checks, h.steps(), changes, waits), nil
 }
 
-// servicesOf are the Services that lead to pods of an account.
+// servicesForAccount returns the Services that select pods of the service
+// account. The notes name the Services that also select pods of other accounts.
 func (f *NamespaceState) servicesForAccount(account string) (services []*kubeObject, notes []string, err error) {
 	if !slices.Contains(f.serviceAccounts(), account) {
 		return nil, nil, fmt.Errorf("no pod in namespace %s uses service account %s; service accounts in use: %s",
@@ -190,7 +204,8 @@ func (f *NamespaceState) servicesForAccount(account string) (services []*kubeObj
 	return services, notes, nil
 }
 
-// make makes the Gateway, or changes the one that is there.
+// applyGatewayStep returns the step that creates the waypoint's Gateway or
+// updates the existing one.
 func (f *NamespaceState) applyGatewayStep(o *Options, services []*kubeObject) (Step, error) {
 	labels := jsonObject{waypointForLabel: o.For}
 	if revision := f.istiodRevision(o, services); revision != "" {
@@ -214,8 +229,10 @@ func (f *NamespaceState) applyGatewayStep(o *Options, services []*kubeObject) (S
 	}, err
 }
 
-// revision is that of the istiod which looks after the Services' waypoint today: another one would not look at the new Gateway. A label of the namespace
-// holds for every Gateway in it.
+// istiodRevision returns the revision label for the new Gateway: o.Revision if
+// set, or else the revision of the Services' current waypoint, whose istiod
+// would otherwise ignore the new Gateway. It returns "" if there is neither. A
+// revision label on the namespace already applies to every Gateway in it.
 func (f *NamespaceState) istiodRevision(o *Options, services []*kubeObject) string {
 	if o.Revision != "" {
 		return o.Revision
@@ -230,15 +247,19 @@ func (f *NamespaceState) istiodRevision(o *Options, services []*kubeObject) stri
 	return ""
 }
 
-// Canary changes the share of an account's Services that goes through its own waypoint, from wherever it is: 0 is none, and 100 makes it their only one. A share
-// takes Istio 1.32; older ones pass over it.
+// Canary returns the steps that send o.Percent of the connections to an
+// account's Services through the account's waypoint, starting from any current
+// percentage. With 0 the waypoint gets no traffic, and with 100 it becomes the
+// Services' only waypoint. Percentages in between require Istio 1.32; earlier
+// versions ignore them.
 func Canary(f *NamespaceState, o Options) (steps []Step, notes []string, err error) {
 	to, err := o.resolveWaypoint(f)
 	if err != nil {
 		return nil, nil, err
 	}
 	services, notes, err := f.servicesForAccount(o.Account)
-	for i := range f.Services { // also those whose pods are gone for now
+	// Include Services that use the waypoint but currently have no pods.
+	for i := range f.Services {
 		s := &f.Services[i]
 		own, _ := labeledWaypoint(s, useWaypointLabel, waypointNamespaceLabel)
 		canary, _ := labeledWaypoint(s, canaryLabel, canaryNamespaceLabel)

@@ -23,7 +23,8 @@ const shopObjects = `
 {"kind":"AuthorizationPolicy","apiVersion":"security.istio.io/v1","metadata":{"name":"read","namespace":"shop"},"spec":{"targetRefs":[{"group":"","kind":"Service","name":"cart"}],"rules":[{"to":[{"operation":{"methods":["GET"]}}]}]}}
 `
 
-// owners are what the pods of shop are made by.
+// shopPodOwners are the owners of the pods in namespace shop, keyed by resource
+// type and name.
 var shopPodOwners = map[string]string{
 	"ReplicaSet.v1.apps cart-6f": `{"kind":"ReplicaSet","apiVersion":"apps/v1","metadata":{"name":"cart-6f","namespace":"shop","ownerReferences":[{"apiVersion":"apps/v1","kind":"Deployment","name":"cart","controller":true}]},"spec":{"template":{"metadata":{}}}}`,
 	"Deployment.v1.apps cart":    `{"kind":"Deployment","apiVersion":"apps/v1","metadata":{"name":"cart","namespace":"shop"},"spec":{"template":{"metadata":{}}}}`,
@@ -41,7 +42,9 @@ func fakeObjectGetter(all map[string]string) func(kind, name string) (*kubeObjec
 	}
 }
 
-// shop has a Service for the pods of cart, one for those of web, and one for both. They may all go through a waypoint of the namespace.
+// shopState returns a namespace with one Service for the cart pods, one for the
+// web pods and one for both, plus the objects in more. If waypoint is not
+// empty, the namespace is labeled to use it.
 func shopState(t *testing.T, waypoint string, more ...string) *NamespaceState {
 	t.Helper()
 	label := ""
@@ -68,7 +71,8 @@ func parseState(t *testing.T, objects string) *NamespaceState {
 	return f
 }
 
-// done is the namespace after steps.
+// stateAfter returns the state of the namespace f after steps have been
+// applied.
 func stateAfter(t *testing.T, f *NamespaceState, steps []Step) *NamespaceState {
 	t.Helper()
 	now := f.snapshot()
@@ -88,7 +92,8 @@ func stateAfter(t *testing.T, f *NamespaceState, steps []Step) *NamespaceState {
 	return parseState(t, text.String())
 }
 
-// changes are the steps that change something, as people type them.
+// mutatingCommands returns the command lines of the steps that change the
+// cluster, without the leading "kubectl".
 func mutatingCommands(steps []Step) string {
 	var out []string
 	for i := range steps {
@@ -100,7 +105,9 @@ func mutatingCommands(steps []Step) string {
 	return strings.Join(out, "\n")
 }
 
-// led says where the connections of Service cart go, and which share.
+// cartRouting describes the waypoints of the cart Service: its primary
+// waypoint, followed by the canary percentage and canary waypoint if there is
+// one.
 func (f *NamespaceState) cartRouting() string {
 	for i := range f.Services {
 		if s := &f.Services[i]; s.Metadata.Name == "cart" {
@@ -114,7 +121,10 @@ func (f *NamespaceState) cartRouting() string {
 	return "no Service"
 }
 
-// What people do, in any order: after each command the connections go where it says, and nothing is left without its policy.
+// TestCommandsWorkInAnyOrder runs apply, canary and delete in several orders.
+// After each command, it verifies that traffic goes to the requested waypoints
+// and that unenforced policies are reported exactly when the Service loses its
+// last waypoint.
 func TestCommandsWorkInAnyOrder(t *testing.T) {
 	for _, start := range []string{"waypoint", ""} {
 		for _, story := range []string{
@@ -133,7 +143,7 @@ func TestCommandsWorkInAnyOrder(t *testing.T) {
 				command, want, _ := strings.Cut(one, ": ")
 				verb, share, _ := strings.Cut(command, " ")
 				o := Options{Account: "cart", For: "service", Image: "a/b"}
-				_, _ = fmt.Sscan(share, &o.Percent) // delete has none
+				_, _ = fmt.Sscan(share, &o.Percent) // delete has no percentage
 				var steps []Step
 				var err error
 				switch verb {
@@ -145,14 +155,16 @@ func TestCommandsWorkInAnyOrder(t *testing.T) {
 					steps, _, err = f.planDelete("cart-waypoint")
 				}
 				if want = strings.ReplaceAll(want, "START", start); start == "" && strings.Contains(want, "%") {
-					want = "refused" // there is nothing that the rest could go through
+					want = "refused" // no waypoint for the remaining traffic
 				}
 				if want == "refused" || err != nil {
 					if want != "refused" || err == nil {
 						t.Errorf("%s (from %q): %s: %v, want %s", story, start, command, err, want)
 					}
 					if strings.Contains(one, "%") {
-						break // the story is about a waypoint that is not there now
+						// The rest of the sequence assumes that this command
+						// succeeded.
+						break
 					}
 					continue
 				}
@@ -175,7 +187,9 @@ func TestCommandsWorkInAnyOrder(t *testing.T) {
 	}
 }
 
-// A waypoint that is not there, or that does not take Services, has nobody behind it who would enforce a policy: that is said before anything changes.
+// TestUnenforcedAfter verifies that a policy is reported as unenforced, before
+// anything changes, if its waypoint would be deleted or would stop handling
+// Service traffic.
 func TestUnenforcedAfter(t *testing.T) {
 	loses := func(f *NamespaceState, steps []Step) string {
 		t.Helper()
@@ -206,7 +220,9 @@ func TestUnenforcedAfter(t *testing.T) {
 	}
 }
 
-// Labels that lead to a waypoint of the same name elsewhere are another's. Those of other namespaces that lead here are not.
+// TestDeleteRemovesOnlyMatchingLabels verifies that delete leaves labels that
+// refer to a waypoint of the same name in another namespace, and removes labels
+// in other namespaces that refer to the deleted waypoint.
 func TestDeleteRemovesOnlyMatchingLabels(t *testing.T) {
 	f := shopState(t, "waypoint",
 		`{"kind":"Service","apiVersion":"v1","metadata":{"name":"far","namespace":"shop","labels":{"istio.io/use-waypoint":"own","istio.io/use-waypoint-namespace":"infra"}},"spec":{}}`,
@@ -267,7 +283,9 @@ until kubectl get service all -n shop -o 'jsonpath={.status.conditions[?(@.type=
 	}
 }
 
-// An istiod with a revision looks at Gateways that name it.
+// TestGatewayGetsRevisionLabel verifies that the new Gateway is labeled with
+// the istiod revision, because a revisioned istiod handles only Gateways that
+// name it.
 func TestGatewayGetsRevisionLabel(t *testing.T) {
 	f := shopState(t, "waypoint")
 	f.gateways[0].Metadata.Labels = map[string]string{revisionLabel: "blue"}
@@ -303,7 +321,8 @@ func TestWaypointName(t *testing.T) {
 	}
 }
 
-// Labels of pods are changed where the outermost owner keeps them.
+// TestPodLabelIsSetOnOutermostOwner verifies that a pod's waypoint label is
+// changed in the template of its outermost owner.
 func TestPodLabelIsSetOnOutermostOwner(t *testing.T) {
 	owned := func(apiVersion, kind, name string) string {
 		return fmt.Sprintf(`"ownerReferences":[{"apiVersion":%q,"kind":%q,"name":%q,"controller":true}]`,

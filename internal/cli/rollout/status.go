@@ -11,10 +11,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/replicas"
 )
 
-// Result is the outcome of a [Check].
+// A CheckResult is the outcome of a [Check].
 type CheckResult string
 
-// The results of a check. Only Failed makes a [Report] fail.
+// These are the possible results of a check. Only Failed makes a [Report] fail.
 const (
 	Passed  CheckResult = "ok"
 	Warning CheckResult = "warning"
@@ -27,7 +27,7 @@ type Check struct {
 	Name    string      `json:"name"`
 	Result  CheckResult `json:"result"`
 	Message string      `json:"message"`
-	// Hint says what to do. Every check that did not pass has one.
+	// Hint suggests a fix. It is set for every check that did not pass.
 	Hint string `json:"hint,omitempty"`
 }
 
@@ -37,7 +37,7 @@ type Report struct {
 	Gateway   string  `json:"gateway"`
 	OK        bool    `json:"ok"`
 	Checks    []Check `json:"checks"`
-	// Changing is true while pods are starting or terminating.
+	// RolloutInProgress is true while pods are starting or terminating.
 	RolloutInProgress bool `json:"-"`
 }
 
@@ -94,7 +94,8 @@ func (r *Report) checkGateway(f *NamespaceState) bool {
 	}
 }
 
-// checkCondition checks that a status condition of an object is true.
+// checkCondition adds a check that passes if the status condition of o with the
+// given kind is true. The claim is the check's message.
 func (r *Report) checkCondition(name string, o *kubeObject, kind, claim, hint string) {
 	switch c := o.findCondition(kind); {
 	case c == nil:
@@ -183,7 +184,8 @@ func (r *Report) checkPolicies(f *NamespaceState, services []string) {
 			switch {
 			case p.namespace() != r.Namespace:
 			case target != "gateway "+r.Gateway && (ref.Kind != "Service" || !slices.Contains(services, ref.Name)):
-			case p.Kind == "AuthorizationPolicy": // istiod reports a status only for this kind.
+			case p.Kind == "AuthorizationPolicy":
+				// istiod reports a status only for this kind.
 				claim := "policy " + p.Metadata.Name + " applies to " + target
 				if c := p.findCondition("WaypointAccepted"); c != nil && c.Reason == "PartiallyInvalid" {
 					r.addCheck("policy", Warning, claim+", but: "+c.Message, "Check the policy's other targetRefs.")

@@ -19,18 +19,18 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/problems"
 )
 
-// proxy is what a replica's admin port reports.
+// A proxyStatus holds the state that one replica reports on its admin port.
 type proxyStatus struct {
 	pod          string
 	ready        bool
 	err          error
 	version      string
 	top          *admin.TopSnapshot // nil if the proxy is Envoy
-	certExpiry   time.Time          // of the certificate; zero if there is none
+	certExpiry   time.Time          // zero if there is no certificate
 	requestCount float64
 }
 
-// readProxies queries all running pods, a few at a time.
+// readProxies queries the admin ports of all running pods, a few at a time.
 func readProxies(ctx context.Context, k kubectl.Command, namespace string, pods []replicas.Pod) []*proxyStatus {
 	var proxies []*proxyStatus
 	var reads sync.WaitGroup
@@ -51,8 +51,8 @@ func readProxies(ctx context.Context, k kubectl.Command, namespace string, pods 
 	return proxies
 }
 
-// connect reads the admin port through kubectl port-forward, or through kubectl
-// exec if the user may not forward ports.
+// fetch reads the replica's admin port through kubectl port-forward, or through
+// kubectl exec if the user is not permitted to forward ports.
 func (p *proxyStatus) fetch(ctx context.Context, k kubectl.Command, namespace string) error {
 	tunnel, err := k.Forward(ctx, namespace, "pod/"+p.pod, replicas.AdminPort)
 	if err == nil {
@@ -76,7 +76,8 @@ func (p *proxyStatus) fetch(ctx context.Context, k kubectl.Command, namespace st
 
 var requestCounterPattern = regexp.MustCompile(`(?m)^istio_(?:requests|tcp_connections_opened)_total\{.*\} (\S+)$`)
 
-// read fills in p from the admin endpoints that get returns.
+// readEndpoints fills in p from the admin endpoints, which it requests with
+// get.
 func (p *proxyStatus) readEndpoints(get func(path string) ([]byte, error)) error {
 	decode := func(path string, v any) error {
 		body, err := get(path)
@@ -126,7 +127,8 @@ func (p *proxyStatus) readEndpoints(get func(path string) ([]byte, error)) error
 	return err
 }
 
-// checkProxies checks each replica's own view of its state.
+// checkProxies adds the checks that are based on the state that each replica
+// reports.
 func (r *Report) checkProxies(proxies []*proxyStatus) {
 	requests, reached := 0.0, 0
 	for _, p := range proxies {
@@ -159,7 +161,8 @@ func (r *Report) logHint(p *proxyStatus) string {
 
 func (r *Report) checkProxy(p *proxyStatus) {
 	pod, failure := "pod "+p.pod, Failed
-	if !p.ready { // A starting pod has no connection or certificate yet, and gets no traffic.
+	// A starting pod has no connection or certificate yet, and gets no traffic.
+	if !p.ready {
 		failure = Warning
 	}
 	switch {
@@ -174,7 +177,8 @@ func (r *Report) checkProxy(p *proxyStatus) {
 	}
 	const caHint = "Check the logs of istiod or your CA."
 	switch expires := p.certExpiry.UTC().Format(time.RFC3339); {
-	case p.certExpiry.IsZero() && p.top == nil: // Envoy requests none until a Service uses it.
+	case p.certExpiry.IsZero() && p.top == nil:
+		// Envoy requests none until a Service uses it.
 		r.addCheck("certificate", Warning, pod+" has no certificate", caHint)
 	case p.certExpiry.IsZero():
 		r.addCheck("certificate", failure, pod+" has no certificate", caHint)
@@ -196,7 +200,8 @@ func (r *Report) checkProxy(p *proxyStatus) {
 	r.checkProblems(p)
 }
 
-// checkProblems reports the problems that a replica has found in itself.
+// checkProblems adds a check for each problem that the replica p reports about
+// itself.
 func (r *Report) checkProblems(p *proxyStatus) {
 	if !slices.ContainsFunc(p.top.Problems, func(problem problems.Problem) bool {
 		return problem.Kind == problems.ConfigFailsClosed || problem.Kind == problems.ConfigStale
@@ -216,7 +221,8 @@ func (r *Report) checkProblems(p *proxyStatus) {
 			name, text = "configuration", "a configuration update was rejected: "+text
 		case problems.ConfigPartlySupported:
 			name, result = "configuration", Warning
-		case problems.CertificateRejected: // One client with a bad certificate can cause this.
+		case problems.CertificateRejected:
+			// One client with a bad certificate can cause this.
 			result = Warning
 		default:
 		}

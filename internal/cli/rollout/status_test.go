@@ -16,7 +16,8 @@ const healthyShop = `
 {"kind":"Pod","metadata":{"name":"cart-0","namespace":"shop","labels":{"app":"cart"},"annotations":{"ambient.istio.io/redirection":"enabled"}},"status":{"phase":"Running"}}
 `
 
-// problemsIn returns the checks that did not pass, as "name=result" words.
+// unpassedChecks returns the checks of r that did not pass, as space-separated
+// name=result pairs.
 func unpassedChecks(t *testing.T, r *Report) string {
 	t.Helper()
 	var words []string
@@ -81,7 +82,8 @@ func TestStatusOfImages(t *testing.T) {
 	}
 }
 
-// One unhealthy replica fails the status, although the other one is healthy.
+// TestStatusOfReplicas verifies that one unhealthy replica fails the status
+// even if another replica is healthy.
 func TestStatusOfReplicas(t *testing.T) {
 	certs := func(validFor time.Duration) string {
 		return fmt.Sprintf(`{"certificates":[{"cert_chain":[{"expiration_time":%q}]}]}`,

@@ -9,7 +9,8 @@ import (
 
 const (
 	dataplaneModeLabel = "istio.io/dataplane-mode"
-	// redirection is the annotation that istio-cni adds to the pods it enrolls.
+	// redirectionAnnotation is the annotation that istio-cni adds to the pods
+	// that it enrolls in the ambient mesh.
 	redirectionAnnotation   = "ambient.istio.io/redirection"
 	sidecarStatusAnnotation = "sidecar.istio.io/status"
 	waypointBoundCondition  = "istio.io/WaypointBound"
@@ -30,7 +31,8 @@ func (r *Report) checkTraffic(f *NamespaceState) (names []string) {
 				r.addPassed("binding", describeObject(&o)+" uses the waypoint")
 			}
 		case o.isGatewayService(), o.Spec.Type == "ExternalName": // Istio binds neither.
-		case !labeled && handles == "workload": // The namespace's label is meant for its pods.
+		case !labeled && handles == "workload":
+			// The namespace's label is meant for its pods.
 		case r.checkBinding(&o, f.waypointOf(&o)) && o.Kind == "Service":
 			services, names = append(services, &o), append(names, o.Metadata.Name)
 		}
@@ -76,8 +78,9 @@ func (r *Report) checkTraffic(f *NamespaceState) (names []string) {
 	return names
 }
 
-// checkBinding checks a Service or ServiceEntry whose primary waypoint is own.
-// It reports whether the object is labeled to use the waypoint.
+// checkBinding checks that istiod has bound the Service or ServiceEntry o,
+// whose primary waypoint is own, to the waypoint being checked. It reports
+// whether o is labeled to use that waypoint, as its primary or as its canary.
 func (r *Report) checkBinding(o *kubeObject, own waypointRef) bool {
 	here, name := waypointRef{r.Namespace, r.Gateway}, describeObject(o)
 	if o.namespace() != r.Namespace {
@@ -103,15 +106,17 @@ func (r *Report) checkBinding(o *kubeObject, own waypointRef) bool {
 	return true
 }
 
-// enrolled reports whether ztunnel handles a pod's traffic. The labels are
-// checked too, because the annotation stays if istio-cni is not running.
+// isEnrolled reports whether ztunnel handles the traffic of pod p. It checks
+// the labels as well as the annotation, because the annotation is not removed
+// if istio-cni is not running.
 func (f *NamespaceState) isEnrolled(p *kubeObject) bool {
 	mode := cmp.Or(p.Metadata.Labels[dataplaneModeLabel], f.Namespace.Metadata.Labels[dataplaneModeLabel])
 	return mode == "ambient" && p.Metadata.Annotations[redirectionAnnotation] == "enabled"
 }
 
 // checkEnrollment checks that the pods behind the waypoint, and the namespace's
-// other pods, are in the ambient mesh. Only ztunnel sends traffic to a waypoint.
+// other pods, are in the ambient mesh. Only ztunnel sends traffic to a
+// waypoint.
 func (r *Report) checkEnrollment(f *NamespaceState, backends, clients []*kubeObject) {
 	hint := "Check the pods' " + dataplaneModeLabel + " label, and that istio-cni and ztunnel run on their nodes."
 	if f.Namespace.Metadata.Labels[dataplaneModeLabel] != "ambient" {
@@ -122,7 +127,9 @@ func (r *Report) checkEnrollment(f *NamespaceState, backends, clients []*kubeObj
 	for _, p := range backends {
 		switch {
 		case f.isEnrolled(p):
-		case p.Metadata.Annotations[sidecarStatusAnnotation] != "": // It is in the mesh, but not as a client of waypoints.
+		case p.Metadata.Annotations[sidecarStatusAnnotation] != "":
+			// A sidecar pod is in the mesh, but its own requests bypass
+			// waypoints.
 			bypassing = append(bypassing, p.Metadata.Name)
 		default:
 			outside = append(outside, p.Metadata.Name)
@@ -147,7 +154,8 @@ func (r *Report) checkEnrollment(f *NamespaceState, backends, clients []*kubeObj
 	}
 }
 
-// abbreviate joins the first few names and counts the rest.
+// abbreviateNames joins the first five names and appends the number of
+// remaining ones.
 func abbreviateNames(names []string) string {
 	const shown = 5
 	if len(names) > shown {

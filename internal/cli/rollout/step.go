@@ -14,18 +14,20 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 )
 
-// Step is a call of kubectl.
+// A Step is one kubectl invocation, or a pause, in a rollout plan.
 type Step struct {
 	Args  []string
-	Stdin string // a manifest
-	// Until has the call repeated until its output says something; nil takes it once.
+	Stdin string // a manifest for standard input
+	// Until, if not nil, repeats the invocation until its output meets the
+	// condition. Otherwise the invocation runs once.
 	Until *OutputCondition
-	// change is what the step does to the mesh.
+	// change describes the step's effect on the cluster. It is nil for a step
+	// that only waits.
 	change *objectChange
-	// ready, if set, replaces the call when the step is run, so that the command
-	// can report progress and why a pod fails.
+	// readiness, if set, replaces the kubectl invocation when the step is run,
+	// so that the command can report progress and the reason why a pod fails.
 	readiness *readinessCondition
-	// delay, if set, makes the step a pause instead of a call.
+	// delay, if set, makes the step a pause instead of a kubectl invocation.
 	delay time.Duration
 }
 
@@ -33,7 +35,8 @@ func pauseStep(d time.Duration) Step {
 	return Step{Args: []string{"sleep", fmt.Sprint(d.Seconds())}, delay: d}
 }
 
-// Until is what the output of a step has to have in the end, or no longer to have.
+// An OutputCondition is met when a command's output contains Substring or, if
+// Absent is true, when it does not.
 type OutputCondition struct {
 	Substring string
 	Absent    bool
@@ -43,7 +46,8 @@ func (u *OutputCondition) isMet(output string) bool {
 	return strings.Contains(output, u.Substring) != u.Absent
 }
 
-// change is a merge patch of an object, which makes it if it is not there; without a patch, the object goes.
+// An objectChange is a JSON merge patch for an object, which is created if it
+// does not exist. A nil patch deletes the object.
 type objectChange struct {
 	kind, namespace, name string
 	patch                 jsonObject
@@ -51,7 +55,7 @@ type objectChange struct {
 
 type jsonObject = map[string]any
 
-// Line is the step for a shell.
+// ShellCommand returns the step as shell commands that a user can run.
 func (s *Step) ShellCommand(k kubectl.Command) string {
 	line := k.CommandLine(s.Args...)
 	switch {
@@ -71,7 +75,8 @@ func (s *Step) ShellCommand(k kubectl.Command) string {
 	return line
 }
 
-// patience is how long istiod may take to report a change in a status.
+// istiodTimeout is how long to wait for istiod to reflect a change in a
+// resource's status.
 const istiodTimeout = 2 * time.Minute
 
 // Run executes the steps in order and stops at the first failure, because later
@@ -85,7 +90,8 @@ func Run(ctx context.Context, k kubectl.Command, steps []Step, out, log io.Write
 			read := func(ctx context.Context) (*waypointWorkload, error) {
 				return readWorkload(ctx, k, s.readiness.waypoint)
 			}
-			// All such waits come before the first change to a Service or a pod.
+			// All readiness waits precede the first change to a Service or a
+			// pod.
 			if err = s.readiness.await(ctx, read, log); err != nil {
 				err = fmt.Errorf("%w\nNo label was changed, so no traffic was moved", err)
 			}
@@ -132,12 +138,14 @@ func (s *Step) pollUntilMet(ctx context.Context, k kubectl.Command) error {
 	}
 }
 
-// relabel changes labels of an object at once. nil takes one away.
+// labelStep returns a step that sets the given labels on o in one update. A nil
+// value removes the label.
 func labelStep(o *kubeObject, labels jsonObject) Step {
 	return metadataStep("label", "labels", o, labels)
 }
 
-// annotate does the same with annotations.
+// annotateStep returns a step that sets the given annotations on o in one
+// update. A nil value removes the annotation.
 func annotateStep(o *kubeObject, annotations jsonObject) Step {
 	return metadataStep("annotate", "annotations", o, annotations)
 }
@@ -162,9 +170,9 @@ func metadataStep(verb, field string, o *kubeObject, values jsonObject) Step {
 	}
 }
 
-// patched changes more of an object.
+// patchStep returns a step that applies a JSON merge patch to o.
 func patchStep(o *kubeObject, patch jsonObject) Step {
-	b, _ := json.Marshal(patch) // texts alone
+	b, _ := json.Marshal(patch) // only strings, so this cannot fail
 	return Step{
 		Args: []string{
 			"patch", kubectlResourceType(o), o.Metadata.Name, "-n", o.Metadata.Namespace, "--type", "merge",
@@ -174,7 +182,8 @@ func patchStep(o *kubeObject, patch jsonObject) Step {
 	}
 }
 
-// typeOf is what kubectl calls a kind, without doubt which one is meant.
+// kubectlResourceType returns the unambiguous kubectl resource type for the
+// kind of o, including the API group where needed.
 func kubectlResourceType(o *kubeObject) string {
 	group, _, ok := strings.Cut(o.APIVersion, "/")
 	kind := strings.ToLower(o.Kind)
@@ -184,7 +193,9 @@ func kubectlResourceType(o *kubeObject) string {
 	return kind + "." + group
 }
 
-// programmed waits until istiod has made a waypoint: whoever is sent to one that is not there goes around it, to the pods.
+// awaitProgrammedStep returns a step that waits until istiod has programmed the
+// waypoint p. Traffic that is directed to a waypoint that does not exist
+// bypasses it and goes straight to the pods.
 func awaitProgrammedStep(p waypointRef) Step {
 	return Step{
 		Args: []string{
@@ -194,14 +205,17 @@ func awaitProgrammedStep(p waypointRef) Step {
 	}
 }
 
-// bound waits until istiod has followed the labels of a Service: to a waypoint, or away from one.
+// awaitBindingStep returns a step that waits until istiod reports that the
+// Service o is bound to the waypoint to or, if unbound is true, that it no
+// longer is.
 func awaitBindingStep(o *kubeObject, to waypointRef, unbound bool) Step {
 	return Step{
 		Args: []string{
 			"get", kubectlResourceType(o), o.Metadata.Name, "-n", o.Metadata.Namespace, "-o",
 			`jsonpath={.status.conditions[?(@.type=="istio.io/WaypointBound")].message}.`,
 		},
-		// istiod says "Successfully attached to waypoint shop/cart", perhaps with ". " and more behind it.
+		// istiod's message is "Successfully attached to waypoint shop/cart",
+		// possibly followed by ". " and more text.
 		Until: &OutputCondition{Substring: "attached to waypoint " + to.String() + ".", Absent: unbound},
 	}
 }

@@ -5,8 +5,13 @@ import (
 	"strconv"
 )
 
-// traffic makes the steps that send a share of a Service's connections through a waypoint: all with 100, none with 0, from wherever it is. The rest goes where
-// it went before. Both waypoints have to be there, which is asked before any label changes, and istiod has to have followed in the end.
+// serviceTrafficSteps returns the steps that send percent of the connections of
+// Service s through the waypoint to, starting from any current percentage. The
+// remaining connections use the Service's previous waypoint.
+//
+// The first result checks that the previous waypoint exists and then changes
+// the labels. The second result waits for istiod to apply the change and
+// removes annotations that are no longer needed.
 func (f *NamespaceState) serviceTrafficSteps(
 	s *kubeObject, to waypointRef, percent int,
 ) (steps, after []Step, err error) {
@@ -20,7 +25,7 @@ func (f *NamespaceState) serviceTrafficSteps(
 	if shared && canary == to {
 		labels[canaryLabel] = nil
 	}
-	rest := f.fallbackWaypoint(s, to) // where it goes, or went before it went to the new one
+	rest := f.fallbackWaypoint(s, to) // the waypoint for the remaining traffic
 	switch {
 	case percent == 100:
 		if own != to {
@@ -34,7 +39,9 @@ func (f *NamespaceState) serviceTrafficSteps(
 		return nil, nil, fmt.Errorf("%s has no current waypoint to handle the remaining traffic: use 0%% or 100%%",
 			describeObject(s))
 	case percent > 0:
-		steps = append(steps, annotateStep(s, jsonObject{canaryWeightAnnotation: strconv.Itoa(percent)})) // before the label, so that there is no moment with another share
+		// Set the weight before the label, so that no other percentage is ever
+		// in effect.
+		steps = append(steps, annotateStep(s, jsonObject{canaryWeightAnnotation: strconv.Itoa(percent)}))
 		if labels[canaryLabel] = to.name; canary == to {
 			delete(labels, canaryLabel)
 		}
@@ -48,7 +55,7 @@ func (f *NamespaceState) serviceTrafficSteps(
 		}
 	}
 	if len(labels) == 0 && percent == 0 {
-		return nil, nil, nil // nothing goes there
+		return nil, nil, nil // the waypoint already gets no traffic
 	}
 	if len(labels) > 0 {
 		if rest != (waypointRef{}) && percent < 100 {
@@ -66,7 +73,8 @@ func (f *NamespaceState) serviceTrafficSteps(
 	return steps, after, nil
 }
 
-// followed waits until istiod says that a Service goes where it was sent.
+// awaitShiftSteps returns the steps that wait until istiod reports that Service
+// s is bound to the intended waypoints.
 func (f *NamespaceState) awaitShiftSteps(s *kubeObject, to, rest waypointRef, percent int) []Step {
 	switch {
 	case percent == 100:
@@ -81,10 +89,14 @@ func (f *NamespaceState) awaitShiftSteps(s *kubeObject, to, rest waypointRef, pe
 	return []Step{awaitBindingStep(s, rest, false), canaryAccepted}
 }
 
-// canaryRefused is what istiod says of a Service whose second waypoint it does not take.
+// canaryRejectedMessage appears in a Service's status if istiod rejects its
+// canary waypoint.
 const canaryRejectedMessage = "Canary waypoint not attached"
 
-// restOf is the waypoint of a Service but for the one that is tried.
+// fallbackWaypoint returns the waypoint that Service s uses apart from tried,
+// the waypoint being rolled out. That is its current waypoint, or its previous
+// one if it has fully moved to tried. The result is the zero value if there is
+// none.
 func (f *NamespaceState) fallbackWaypoint(s *kubeObject, tried waypointRef) waypointRef {
 	now := f.waypointOf(s)
 	if now != tried {
@@ -102,7 +114,8 @@ func (f *NamespaceState) fallbackWaypoint(s *kubeObject, tried waypointRef) wayp
 	return waypointRef{}
 }
 
-// back is the label that an object had before it was sent to another waypoint; nil if it had none.
+// previousWaypointLabel returns the waypoint label that o had before it was
+// moved to another waypoint, or nil if it had none.
 func previousWaypointLabel(o *kubeObject) any {
 	if old, kept := o.Metadata.Annotations[previousWaypointAnnotation]; kept {
 		return old
@@ -110,5 +123,5 @@ func previousWaypointLabel(o *kubeObject) any {
 	return nil
 }
 
-// show names an object in a sentence.
+// describeObject returns the kind and name of o, for use in a message.
 func describeObject(o *kubeObject) string { return o.Kind + " " + o.Metadata.Name }

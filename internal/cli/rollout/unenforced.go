@@ -10,7 +10,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 )
 
-// Lost are the policies that somebody enforces today, and that nobody would enforce after the steps.
+// UnenforcedAfter returns the policies that are enforced now but would no
+// longer be enforced after steps have run.
 func (f *NamespaceState) UnenforcedAfter(steps []Step) ([]proxypath.EnforcementLoss, error) {
 	now := f.snapshot()
 	before, err := now.toManifestSet()
@@ -41,7 +42,8 @@ func (f *NamespaceState) UnenforcedAfter(steps []Step) ([]proxypath.EnforcementL
 	return out, nil
 }
 
-// state is the objects of the mesh, by kind, namespace and name.
+// An objectSet holds Kubernetes objects as decoded JSON, keyed by kind,
+// namespace and name.
 type objectSet map[string]jsonObject
 
 func objectKey(kind, namespace, name string) string { return kind + " " + namespace + "/" + name }
@@ -54,7 +56,7 @@ func (f *NamespaceState) snapshot() objectSet {
 		for i := range list {
 			o := &list[i]
 			var all jsonObject
-			if json.Unmarshal(o.raw, &all) == nil { // it has been read before
+			if json.Unmarshal(o.raw, &all) == nil { // this JSON has been decoded before
 				s[objectKey(o.Kind, o.Metadata.Namespace, o.Metadata.Name)] = all
 			}
 		}
@@ -69,12 +71,13 @@ func (s objectSet) applyChange(c *objectChange) {
 		delete(s, key)
 		return
 	case s[key] == nil && c.patch["kind"] == nil:
-		return // a Deployment, of which the pods are here
+		return // a pod owner, which the set does not hold
 	}
 	s[key] = mergePatch(s[key], c.patch)
 }
 
-// merge is a JSON merge patch (RFC 7396). What was there before is not changed.
+// mergePatch returns the result of applying the JSON merge patch (RFC 7396)
+// patch to the object to. It does not modify to.
 func mergePatch(to, patch jsonObject) jsonObject {
 	out := maps.Clone(to)
 	if out == nil {
@@ -95,7 +98,9 @@ func mergePatch(to, patch jsonObject) jsonObject {
 	return out
 }
 
-// ways are the meshes that connections see: each one goes through one waypoint, the Service's own or the one that gets a share. Policies have to hold at both.
+// canaryVariants returns the configurations that a connection can encounter: s
+// itself and, if any Service has a canary, a copy in which each canary is the
+// primary waypoint. Policies must be enforced in both.
 func (s objectSet) canaryVariants() []objectSet {
 	shared := maps.Clone(s)
 	second := false
@@ -119,7 +124,8 @@ func (s objectSet) canaryVariants() []objectSet {
 	return []objectSet{s}
 }
 
-// read makes of the state what package way answers for.
+// toManifestSet parses the objects in s into a manifest set, from which the
+// enforcing proxies of each policy can be determined.
 func (s objectSet) toManifestSet() (*manifest.Set, error) {
 	var sources []manifest.Source
 	for _, key := range slices.Sorted(maps.Keys(s)) {

@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// Table is the window as text, with at most rows routes, policies and causes of failures.
+// Table formats w as text tables of routes, policies and failure causes, each
+// with at most rows rows.
 func (w *Window) Table(rows int) string {
 	var b bytes.Buffer
 	var requests, errors, denied uint64
@@ -28,7 +29,8 @@ func (w *Window) Table(rows int) string {
 	b.WriteString("\n\n")
 
 	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', tabwriter.AlignRight)
-	line := func(cells ...string) { // the last one is on the left of its column, and as wide as it likes
+	// The last cell is left-aligned and has no width limit.
+	line := func(cells ...string) {
 		last := len(cells) - 1
 		fmt.Fprintf(t, "%s\t  %s\n", strings.Join(cells[:last], "\t"), cells[last])
 	}
@@ -44,7 +46,7 @@ func (w *Window) Table(rows int) string {
 	if len(w.Routes) == 0 {
 		line("-", "-", "-", "-", "-", "no requests")
 	}
-	_ = t.Flush() // to memory
+	_ = t.Flush() // writing to a buffer cannot fail
 	b.WriteByte('\n')
 
 	t = tabwriter.NewWriter(&b, 0, 0, 2, ' ', tabwriter.AlignRight)
@@ -59,7 +61,7 @@ func (w *Window) Table(rows int) string {
 	if len(w.Policies) == 0 {
 		line("-", "-", "no policies")
 	}
-	_ = t.Flush() // to memory
+	_ = t.Flush() // writing to a buffer cannot fail
 	if len(w.Failures) == 0 {
 		return b.String()
 	}
@@ -75,7 +77,7 @@ func (w *Window) Table(rows int) string {
 		f := &w.Failures[i]
 		line(formatRate(f.Rate), strconv.FormatUint(f.FailureCount.Count, 10), f.Cause.String()+": "+f.Reason)
 	}
-	_ = t.Flush() // to memory
+	_ = t.Flush() // writing to a buffer cannot fail
 	return b.String()
 }
 
@@ -101,7 +103,9 @@ func formatPolicy(p *PolicyStats) string {
 	return s
 }
 
-// pod is the pod out of a node ID, waypoint~10.0.0.1~name.namespace~….
+// podFromNodeID returns the name.namespace part of a node ID such as
+// waypoint~10.0.0.1~name.namespace~domain. It returns any other string
+// unchanged.
 func podFromNodeID(node string) string {
 	if parts := strings.Split(node, "~"); len(parts) == 4 {
 		return parts[2]

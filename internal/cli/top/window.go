@@ -1,4 +1,6 @@
-// Package top is what `waypoint top` shows: the difference between two looks at a waypoint's admin page /top, by route, by policy and by cause of failure.
+// Package top computes and formats the output of "waypoint top". It takes the
+// difference between two samples of a waypoint's /top admin endpoint, by route,
+// by policy and by failure cause.
 package top
 
 import (
@@ -11,11 +13,12 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
 )
 
-// Window is what happened between two looks. Its JSON is for scripts.
+// A Window holds the traffic statistics for the interval between two samples.
+// Scripts rely on its JSON form.
 type Window struct {
 	Node string    `json:"node"`
 	At   time.Time `json:"at"`
-	// Seconds is how long the window is.
+	// Seconds is the length of the interval.
 	Seconds  float64        `json:"seconds"`
 	Routes   []RouteStats   `json:"routes"`
 	Policies []PolicyStats  `json:"policies"`
@@ -24,37 +27,42 @@ type Window struct {
 	Replicas *admin.ReplicaCoverage `json:"replicas,omitempty"`
 }
 
-// Route is one route in a window: those with the most requests come first.
+// RouteStats holds the statistics of one route in a Window. A Window lists the
+// routes with the most requests first.
 type RouteStats struct {
 	metrics.RouteKey
 	Requests uint64 `json:"requests"`
 	Errors   uint64 `json:"errors"`
 	Denied   uint64 `json:"denied"`
-	// Rates are per second.
+	// Rate and DeniedRate are in requests per second.
 	Rate       float64 `json:"requests_per_second"`
 	DeniedRate float64 `json:"denied_per_second"`
-	ErrorRatio float64 `json:"error_share"` // of those that were not denied
-	// P50 and P99 are quantiles of the durations of what was not denied, in milliseconds, too high by an eighth at most; -1: there
-	// was nothing.
+	ErrorRatio float64 `json:"error_share"` // errors per request that was not denied
+	// P50 and P99 are latency quantiles, in milliseconds, of the requests that
+	// were not denied. They overestimate by at most one eighth, and are -1 if
+	// there were no such requests.
 	P50 float64 `json:"p50_ms"`
 	P99 float64 `json:"p99_ms"`
 }
 
-// Policy is one policy in a window: those that denied most come first.
+// PolicyStats holds the decisions of one policy in a Window. A Window lists
+// denials first, starting with the most frequent.
 type PolicyStats struct {
-	admin.PolicyDecisionCount         // Decisions are those since the start
+	admin.PolicyDecisionCount         // Decisions is the total since startup
 	InWindow                  uint64  `json:"in_window"`
 	Rate                      float64 `json:"per_second"`
 }
 
-// Failure is one way in which requests fail: those that came most often in the window come first, then the latest.
+// FailureStats counts one kind of request failure in a Window. A Window lists
+// the most frequent failures first, and orders ties by recency.
 type FailureStats struct {
-	diagnosis.FailureCount         // since the start
+	diagnosis.FailureCount         // the total since startup
 	InWindow               uint64  `json:"in_window"`
 	Rate                   float64 `json:"per_second"`
 }
 
-// Between makes the window from one look to a later one. What the later one has less of was counted anew in between.
+// NewWindow returns the statistics for the interval between the samples from
+// and to. A counter that was reset in between is counted from zero.
 func NewWindow(from, to *admin.TopSnapshot) Window {
 	w := Window{
 		Node: to.Node, At: to.At, Seconds: to.At.Sub(from.At).Seconds(), Routes: []RouteStats{},
@@ -145,7 +153,8 @@ func (w *Window) setPolicies(from, to *admin.TopSnapshot) {
 
 func (w *Window) perSecond(n uint64) float64 { return float64(n) / max(w.Seconds, 0.001) }
 
-// less takes the earlier counts off the later ones; both are in the order of their bounds.
+// subtractCounts returns the histogram now minus the histogram earlier. Both
+// must be sorted by bucket bound.
 func subtractCounts(now, earlier []metrics.DurationCount) []metrics.DurationCount {
 	out := slices.Clone(now)
 	for _, t := range earlier {
@@ -158,7 +167,9 @@ func subtractCounts(now, earlier []metrics.DurationCount) []metrics.DurationCoun
 	return out
 }
 
-// quantile is the bound below which that share of the counts is, in milliseconds.
+// quantile returns the upper bound, in milliseconds, of the bucket at which
+// counts reaches the given fraction of its total. It returns -1 if counts is
+// empty.
 func quantile(counts []metrics.DurationCount, fraction float64) float64 {
 	var all, cumulative uint64
 	for _, c := range counts {

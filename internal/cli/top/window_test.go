@@ -11,7 +11,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
 )
 
-// Two looks, ten seconds apart, and what is shown of them.
+// TestWindowTable verifies the table for two samples that are ten seconds
+// apart.
 func TestWindowTable(t *testing.T) {
 	since := time.Date(2026, 1, 2, 12, 0, 0, 0, time.UTC)
 	key := func(service, route string) metrics.RouteKey {
@@ -77,7 +78,8 @@ func TestWindowTable(t *testing.T) {
 	}
 }
 
-// Why requests fail, what fails now before what failed before.
+// TestTableListsCurrentFailuresFirst verifies that failure causes that occurred
+// in the window are listed before older ones.
 func TestTableListsCurrentFailuresFirst(t *testing.T) {
 	at := time.Date(2026, 1, 2, 12, 0, 0, 0, time.UTC)
 	of := func(cause failures.Cause, cluster, reason string, n uint64) diagnosis.FailureCount {

@@ -1,6 +1,8 @@
-// Package ca is the demo's certificate authority. It answers the request that Istio's agents send to istiod
-// (istio.v1.auth.IstioCertificateService/CreateCertificate), and issues to the nodes of the demo directly. Keys are ECDSA P-256,
-// identities SPIFFE URIs. The root lives as long as the process and is kept nowhere.
+// Package ca implements the demo's certificate authority. It serves the
+// CreateCertificate method of istio.v1.auth.IstioCertificateService, which
+// Istio's agents call on istiod, and it issues certificates directly to the
+// demo's nodes. Keys are ECDSA P-256, and identities are SPIFFE URIs. The root
+// certificate and key exist only in the process's memory.
 package ca
 
 import (
@@ -27,15 +29,17 @@ import (
 	securityv1 "istio.io/api/security/v1alpha1"
 )
 
-// Lifetimes: a workload's is Istio's default; the root outlives any demo.
+// A workload certificate has Istio's default lifetime. The root certificate
+// outlives any demo.
 const (
 	leafLifetime = 24 * time.Hour
 	rootLifetime = 30 * 24 * time.Hour
-	// backdate is what istiod allows for clocks that disagree.
+	// clockSkew is how far certificates are backdated to tolerate
+	// unsynchronized clocks, as istiod does.
 	clockSkew = 2 * time.Minute
 )
 
-// CA issues certificates. It is safe for concurrent use.
+// A CA issues certificates. It is safe for concurrent use.
 type CA struct {
 	securityv1.UnimplementedIstioCertificateServiceServer
 
@@ -45,10 +49,10 @@ type CA struct {
 	pool    *x509.CertPool
 
 	mu     sync.Mutex
-	tokens map[string]string // token → SPIFFE identity
+	tokens map[string]string // maps a token to its SPIFFE identity
 }
 
-// New makes a CA with a fresh root.
+// New returns a CA with a newly generated root certificate.
 func New() (*CA, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -72,13 +76,14 @@ func New() (*CA, error) {
 	return c, nil
 }
 
-// RootPEM is the root certificate.
+// RootPEM returns the PEM-encoded root certificate.
 func (c *CA) RootPEM() []byte { return c.rootPEM }
 
-// Pool holds the root certificate.
+// Pool returns a pool that contains the root certificate.
 func (c *CA) Pool() *x509.CertPool { return c.pool }
 
-// Token makes a bearer token for an identity, in place of a Kubernetes service account token.
+// NewToken returns a new bearer token for identity. It takes the place of a
+// Kubernetes service account token.
 func (c *CA) NewToken(identity string) string {
 	b := make([]byte, 16)
 	_, _ = rand.Read(b) // crypto/rand does not fail
@@ -89,7 +94,8 @@ func (c *CA) NewToken(identity string) string {
 	return token
 }
 
-// Authenticate returns the identity of the token that a call carries.
+// Authenticate returns the identity for the bearer token in the gRPC metadata
+// of ctx. It returns an Unauthenticated error if there is no valid token.
 func (c *CA) Authenticate(ctx context.Context) (string, error) {
 	md, _ := metadata.FromIncomingContext(ctx)
 	for _, v := range md.Get("authorization") {
@@ -103,7 +109,9 @@ func (c *CA) Authenticate(ctx context.Context) (string, error) {
 	return "", status.Error(codes.Unauthenticated, "the request has no valid demo token")
 }
 
-// CreateCertificate signs the key of a request. As with istiod, the identity is that of the token, whatever the request says.
+// CreateCertificate signs the public key of the CSR in req. As in istiod, the
+// certificate gets the identity of the caller's token, regardless of the
+// identity in the CSR.
 func (c *CA) CreateCertificate(
 	ctx context.Context, req *securityv1.IstioCertificateRequest,
 ) (*securityv1.IstioCertificateResponse, error) {
@@ -133,12 +141,13 @@ func (c *CA) CreateCertificate(
 	return &securityv1.IstioCertificateResponse{CertChain: []string{string(certPEM(der)), string(c.rootPEM)}}, nil
 }
 
-// Issue makes a key and a certificate for a SPIFFE identity.
+// Issue returns a new key and certificate for a SPIFFE identity.
 func (c *CA) Issue(identity string) (tls.Certificate, error) {
 	return c.issue(&x509.Certificate{NotAfter: time.Now().Add(leafLifetime)}, identity)
 }
 
-// IssueServer makes a certificate for a host name and 127.0.0.1, as istiod has for its own name.
+// IssueServer returns a server certificate for host and 127.0.0.1, like the
+// certificate that istiod has for its own name.
 func (c *CA) IssueServer(host string) (tls.Certificate, error) {
 	return c.issue(&x509.Certificate{
 		NotAfter: time.Now().Add(rootLifetime), DNSNames: []string{host}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
@@ -177,7 +186,7 @@ func (c *CA) sign(tmpl *x509.Certificate, identity string, key any) ([]byte, err
 func randomSerial() *big.Int {
 	b := make([]byte, 16)
 	_, _ = rand.Read(b) // crypto/rand does not fail
-	b[0] &= 0x7f        // positive
+	b[0] &= 0x7f        // keep the number positive
 	return new(big.Int).SetBytes(b)
 }
 

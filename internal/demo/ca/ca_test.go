@@ -45,7 +45,8 @@ func withToken(token string) context.Context {
 	return metadata.NewIncomingContext(context.Background(), metadata.Pairs("authorization", "Bearer "+token))
 }
 
-// The token decides who one is, not the request.
+// TestCertificateIdentityComesFromToken verifies that the token, not the CSR,
+// determines the certificate's identity.
 func TestCertificateIdentityComesFromToken(t *testing.T) {
 	c, err := New()
 	if err != nil {
@@ -88,7 +89,7 @@ func TestCreateCertificateRejectsBadRequests(t *testing.T) {
 		t.Errorf("unknown token: %v", err)
 	}
 	block, _ := pem.Decode([]byte(good.GetCsr()))
-	block.Bytes[len(block.Bytes)-1] ^= 1 // the signature
+	block.Bytes[len(block.Bytes)-1] ^= 1 // corrupt the signature
 	bad := &securityv1.IstioCertificateRequest{Csr: string(pem.EncodeToMemory(block))}
 	if _, err := c.CreateCertificate(withToken(c.NewToken(waypointIdentity)),
 		bad); status.Code(err) != codes.InvalidArgument {

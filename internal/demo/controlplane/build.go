@@ -17,19 +17,23 @@ import (
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 )
 
-// Options are what an Istio user sets elsewhere than in the manifests that the demo takes.
+// Options holds the settings that an Istio user would configure outside the
+// manifests that the demo reads.
 type Options struct {
-	// AccessLog is the file for the access logs, one line of JSON a request; "" writes none, Istio's default.
+	// AccessLog is the file for the access log, which has one line of JSON per
+	// request. If empty, there is no access log, which is Istio's default.
 	AccessLog string
-	// Collector is the address (host:port) of an OTLP/gRPC collector that takes all requests' spans. "" : no provider.
+	// Collector is the host:port of an OTLP/gRPC collector that receives the
+	// spans of all requests. If empty, no tracing provider is configured.
 	Collector string
-	// JWKS are the keys of all issuers of tokens.
+	// JWKS is the JSON Web Key Set that is used for every JWT issuer.
 	JWKS string
-	// Istio is the release whose policy filters are made; the zero value is the newest that is known.
+	// IstioVersion is the Istio release whose policy filters are generated. The
+	// zero value means the latest supported release.
 	IstioVersion istio.Version
 }
 
-// Resources are by type URL and name.
+// Resources holds xDS resources, keyed by type URL and then by name.
 type Resources map[string]map[string]proto.Message
 
 func (r Resources) add(typeURL, name string, m proto.Message) {
@@ -39,17 +43,19 @@ func (r Resources) add(typeURL, name string, m proto.Message) {
 	r[typeURL][name] = m
 }
 
-// Names returns the names of a type's resources, sorted.
+// Names returns the sorted names of the resources of the given type.
 func (r Resources) Names(typeURL string) []string { return slices.Sorted(maps.Keys(r[typeURL])) }
 
-// builder keeps the first error, so that building reads as a description.
+// A builder generates the xDS resources for a mesh. It records the first error
+// in err, so that its methods need not return errors.
 type builder struct {
 	mesh *manifests.Mesh
 	opts Options
 	err  error
 }
 
-// Build makes the resources of a mesh. An error names the object in the manifests.
+// Build returns the xDS resources for mesh. An error names the manifest object
+// that caused it.
 func Build(mesh *manifests.Mesh, o Options) (Resources, error) {
 	b := &builder{mesh: mesh, opts: o}
 	out := Resources{}
@@ -105,7 +111,8 @@ func upstreamServices(mesh *manifests.Mesh) []*manifests.Service {
 	return services
 }
 
-// kinds says whether a port is served as HTTP, as TCP, or as either.
+// chainKinds returns the kinds of filter chain that serve p: "http", "tcp", or
+// both if the port's protocol is detected at run time.
 func chainKinds(p *manifests.Port) []string {
 	switch p.Protocol {
 	case manifests.HTTP, manifests.HTTP2:
@@ -116,12 +123,14 @@ func chainKinds(p *manifests.Port) []string {
 	return []string{"tcp", "http"}
 }
 
-// chainName is the name of a chain, its cluster, its endpoints and its route configuration alike.
+// chainName returns the name that a Service port's filter chain, cluster,
+// endpoints and route configuration all share.
 func chainName(s *manifests.Service, port uint16, kind string) string {
 	return fmt.Sprintf("inbound-vip|%d|%s|%s", port, kind, s.Host())
 }
 
-// target is what is protected: a service, or (nil) traffic to workloads.
+// policyTarget returns the policy target for traffic to s. If s is nil, it
+// returns the target for traffic addressed directly to workloads.
 func (b *builder) policyTarget(s *manifests.Service, tcp bool) istio.Target {
 	t := istio.Target{
 		Gateway: istio.Object{Namespace: b.mesh.Waypoint.Namespace, Name: b.mesh.Waypoint.Name}, TCP: tcp,
@@ -133,7 +142,8 @@ func (b *builder) policyTarget(s *manifests.Service, tcp bool) istio.Target {
 	return t
 }
 
-// authentication is the filter that looks at tokens; none if no RequestAuthentication is for the target.
+// jwtFilters returns the JWT authentication filter for s. It returns nil if no
+// RequestAuthentication applies.
 func (b *builder) jwtFilters(s *manifests.Service) []*hcmv3.HttpFilter {
 	var objects []istio.RequestAuthentication
 	for _, a := range b.mesh.Authentications {
@@ -154,7 +164,8 @@ func (b *builder) jwtFilters(s *manifests.Service) []*hcmv3.HttpFilter {
 	return nil
 }
 
-// rules compiles the policies for a target.
+// compilePolicies compiles the AuthorizationPolicies that apply to HTTP or TCP
+// traffic to s.
 func (b *builder) compilePolicies(s *manifests.Service, tcp bool) *istio.Rules {
 	rules, err := istio.Compile(b.mesh.Policies, b.policyTarget(s, tcp))
 	if err != nil {
@@ -170,7 +181,8 @@ func (b *builder) fail(err error) {
 	}
 }
 
-// any packs a message, with its maps in one order, so that equal configuration is equal bytes.
+// marshalAny packs m into an Any. It marshals deterministically, so that equal
+// configuration yields equal bytes.
 func (b *builder) marshalAny(m proto.Message) *anypb.Any {
 	a := &anypb.Any{}
 	if err := anypb.MarshalFrom(a, m, proto.MarshalOptions{Deterministic: true}); err != nil {

@@ -31,7 +31,7 @@ import (
 	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 )
 
-// httpChain serves a port of a service as HTTP.
+// httpChain returns the filter chain that serves port p of s as HTTP.
 func (b *builder) httpChain(s *manifests.Service, p *manifests.Port) *listenerv3.FilterChain {
 	name := chainName(s, p.Number, "http")
 	m := b.httpConnectionManager(p.Number, b.serviceRoutes(name, s, p),
@@ -43,7 +43,9 @@ func (b *builder) httpChain(s *manifests.Service, p *manifests.Port) *listenerv3
 	return &listenerv3.FilterChain{Name: name, Filters: []*listenerv3.Filter{b.hcmFilter(m)}}
 }
 
-// directHTTP and directTCP serve traffic to workloads rather than to a service. Only the waypoint's own policies hold there.
+// directHTTPChain and directTCPChain return the filter chains for traffic
+// addressed to workloads instead of a Service. Only policies that target the
+// waypoint itself apply to this traffic.
 func (b *builder) directHTTPChain() *listenerv3.FilterChain {
 	m := b.httpConnectionManager(0, b.routeConfig("encap", 0, []*routev3.Route{b.defaultRoute("encap", "", 0)}, true),
 		slices.Concat(b.jwtFilters(nil), b.compilePolicies(nil, false).HTTPFilters()), nil)
@@ -79,7 +81,8 @@ func (b *builder) tcpFilters(cluster string, rules *istio.Rules) []*listenerv3.F
 		}))
 }
 
-// connectAuthority hands the original destination on to encap.
+// connectAuthorityFilter returns the filter that passes the original
+// destination on to the "encap" cluster.
 func (b *builder) connectAuthorityFilter() *listenerv3.Filter {
 	const key = "envoy.filters.listener.original_dst.local_ip"
 	v := filterStateValue(key, "%FILTER_STATE("+key+":PLAIN)%")
@@ -88,7 +91,9 @@ func (b *builder) connectAuthorityFilter() *listenerv3.Filter {
 		&netfilterstatev3.Config{OnNewConnection: []*filterstatev3.FilterStateValue{v}})
 }
 
-// httpManager is the HCM of a port. Its filters stand in istiod's order: policy, what every waypoint has, late, telemetry.
+// httpConnectionManager returns the HTTP connection manager for a port. The
+// filters are in istiod's order: the policy filters, the standard filters of
+// every waypoint, the late filters, and then telemetry and the router.
 func (b *builder) httpConnectionManager(
 	port uint16, routes *routev3.RouteConfiguration, policy, late []*hcmv3.HttpFilter,
 ) *hcmv3.HttpConnectionManager {
@@ -123,12 +128,14 @@ func (b *builder) httpConnectionManager(
 	}
 }
 
-// statistics are Istio's standard metrics, as seen from a gateway in front of the server.
+// istioStatsConfig returns the configuration of Istio's standard metrics for a
+// gateway in front of the server.
 func istioStatsConfig() *statsv1.PluginConfig {
 	return &statsv1.PluginConfig{DisableHostHeaderFallback: true, Reporter: statsv1.Reporter_SERVER_GATEWAY}
 }
 
-// logFields are the fields of the demo's access log, of which it prints a line for each request.
+// accessLogFields is the JSON format of the demo's access log, from which the
+// demo prints a line for each request.
 var accessLogFields = map[string]any{
 	"request_id": "%REQ(X-REQUEST-ID)%", "method": "%REQ(:METHOD)%", "path": "%REQ(X-ENVOY-ORIGINAL-PATH?:PATH)%",
 	"authority": "%REQ(:AUTHORITY)%",
@@ -176,7 +183,8 @@ func (b *builder) routerFilter() *hcmv3.HttpFilter {
 	return b.httpFilter("envoy.filters.http.router", &routerv3.Router{})
 }
 
-// typedHTTP is a filter of Istio's that has no Go type.
+// typedStructHTTPFilter returns an HTTP filter that is configured with a
+// TypedStruct, for Istio filters that have no Go type.
 func (b *builder) typedStructHTTPFilter(name, typeName string, value map[string]any) *hcmv3.HttpFilter {
 	return b.httpFilter(name, b.typedStruct(typeName, value))
 }

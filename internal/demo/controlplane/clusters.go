@@ -21,7 +21,7 @@ import (
 	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 )
 
-// Timeouts that istiod gives when the mesh configuration says nothing.
+// These are the timeouts that istiod uses with the default MeshConfig.
 const (
 	connectTimeout             = 10 * time.Second
 	internalIdleTimeout        = 300 * time.Second
@@ -35,7 +35,8 @@ const (
 	hbonePort             = 15008
 )
 
-// fixedClusters are in the configuration of every waypoint.
+// fixedClusters returns the clusters that every waypoint has, regardless of its
+// Services.
 func (b *builder) fixedClusters() []*clusterv3.Cluster {
 	tunnel := &upstreamv3.HttpProtocolOptions{
 		CommonHttpProtocolOptions: &corev3.HttpProtocolOptions{IdleTimeout: durationpb.New(hboneIdleTimeout)},
@@ -61,7 +62,8 @@ func (b *builder) fixedClusters() []*clusterv3.Cluster {
 		Path: []*metadatav3.MetadataKey_PathSegment{
 			{Segment: &metadatav3.MetadataKey_PathSegment_Key{Key: "waypoint"}},
 		}}
-	ns := manifests.Account{Namespace: b.mesh.Waypoint.Namespace}.Principal() // …/sa/
+	// A SPIFFE prefix that ends in /sa/.
+	ns := manifests.Account{Namespace: b.mesh.Waypoint.Namespace}.Principal()
 	originate.TransportSocket = b.upstreamTLS(ns)
 
 	inner := b.baseCluster("inner_connect_originate", once)
@@ -76,7 +78,8 @@ func (b *builder) fixedClusters() []*clusterv3.Cluster {
 	return []*clusterv3.Cluster{main, encap, originate, inner, outer}
 }
 
-// cluster is what all clusters have in common: no limits, and a name for statistics.
+// baseCluster returns a cluster with the settings that all clusters share:
+// unlimited circuit breakers and an alternative stat name.
 func (b *builder) baseCluster(name string, http *upstreamv3.HttpProtocolOptions) *clusterv3.Cluster {
 	unlimited := wrapperspb.UInt32(1<<32 - 1)
 	c := &clusterv3.Cluster{
@@ -103,7 +106,8 @@ func (b *builder) originalDstCluster(name string, http *upstreamv3.HttpProtocolO
 	return c
 }
 
-// staticInternal makes an internal listener the only endpoint.
+// setInternalEndpoint makes c a static cluster whose only endpoint is the named
+// internal listener.
 func setInternalEndpoint(c *clusterv3.Cluster, listener string) {
 	c.ClusterDiscoveryType = &clusterv3.Cluster_Type{Type: clusterv3.Cluster_STATIC}
 	c.LoadAssignment = &endpointv3.ClusterLoadAssignment{ClusterName: c.GetName(),
@@ -125,7 +129,7 @@ func internalAddress(listener, endpoint string) *corev3.Address {
 	}
 }
 
-// inboundVIP is the cluster of a service's port.
+// inboundVIPCluster returns the EDS cluster for port p of s.
 func (b *builder) inboundVIPCluster(s *manifests.Service, p *manifests.Port, kind string) *clusterv3.Cluster {
 	var http *upstreamv3.HttpProtocolOptions
 	switch p.Protocol {
@@ -166,7 +170,9 @@ func (b *builder) filterMetadata(by map[string]map[string]any) *corev3.Metadata 
 	return m
 }
 
-// internalUpstream connects to an internal listener and hands on metadata of the endpoint.
+// internalUpstreamSocket returns a transport socket that connects to an
+// internal listener and forwards the endpoint metadata namespaces named in
+// passthrough.
 func (b *builder) internalUpstreamSocket(passthrough []string) *corev3.TransportSocket {
 	t := &internalv3.InternalUpstreamTransport{TransportSocket: &corev3.TransportSocket{
 		Name:       "raw_buffer",

@@ -1,10 +1,13 @@
-// Package controlplane is the demo's istiod: it turns manifests into the xDS resources that istiod sends to a waypoint, and
+// Package controlplane takes the place of istiod in the demo. It translates
+// manifests into the xDS resources that istiod would send to a waypoint, and
 // serves them over delta ADS.
 //
-//	resources, err := controlplane.Build(mesh, controlplane.Options{})  // pure
-//	server.Set(resources)                                               // what changed goes out to the waypoint
+//	resources, err := controlplane.Build(mesh, controlplane.Options{}) // has no side effects
+//	server.Set(resources)                                              // pushes the changes
 //
-// Shapes, names and defaults of the resources are those of istiod; a test holds them against what a real one sent for the same
-// manifests. What the demo adds is optional and in [Options]: an access log, from which the demo prints its lines, and a
-// collector for traces, both of which an Istio user configures with a Telemetry object.
+// The structure, names and defaults of the resources match istiod's. A test
+// compares them with the output of a real istiod for the same manifests.
+// [Options] can add an access log, from which the demo prints its request
+// lines, and a trace collector. An Istio user would configure both with a
+// Telemetry resource.
 package controlplane

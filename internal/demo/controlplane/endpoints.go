@@ -15,10 +15,13 @@ import (
 	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
 )
 
-// clusterID is the name of the demo's Kubernetes cluster, Istio's default.
+// clusterID is the ID of the demo's Kubernetes cluster, which is Istio's
+// default.
 const clusterID = "Kubernetes"
 
-// endpoints are pods of a service's port: those of the mesh through connect_originate, others by their socket address.
+// loadAssignment returns the endpoints of the named cluster, which serves port
+// p on pods. Pods in the mesh are reached through the connect_originate
+// listener, and other pods by their socket address.
 func (b *builder) loadAssignment(
 	name string, pods []*manifests.Pod, p *manifests.Port,
 ) *endpointv3.ClusterLoadAssignment {
@@ -64,9 +67,12 @@ func workloadUID(p *manifests.Pod) string {
 	return clusterID + "//Pod/" + p.Namespace + "/" + p.Name
 }
 
-// workload is an istio.workload.Workload, which tells the waypoint who is behind an address. There is no Go type for it that
-// does not bring all of Istio along, so the message is put together field by field, and travels as the unknown fields of an
-// empty one, which are the same bytes.
+// workloadResource returns the istio.workload.Workload message for p, from
+// which the waypoint learns which pod has an address.
+//
+// The Go type for this message would pull in all of Istio. The message is
+// therefore encoded field by field and carried as the unknown fields of an
+// Empty message, which has the same wire form.
 func workloadResource(p *manifests.Pod) proto.Message {
 	var raw []byte
 	text := func(field protowire.Number, v string) {

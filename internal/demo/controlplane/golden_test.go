@@ -18,8 +18,10 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the expected output in testdata")
 
-// Each testdata/<name>.yaml has the xDS that it becomes in <name>.golden: of listener main_internal the routes and RBAC of each
-// chain, the endpoints, and the names of all else, whose shape TestSameAsIstiod holds.
+// TestBuildMatchesGoldenFiles compares the xDS for each testdata/<name>.yaml
+// with <name>.golden. A golden file contains the routes and RBAC filters of
+// each chain of main_internal, the endpoints, and the names of all resources.
+// TestSameAsIstiod verifies the contents of the other resources.
 func TestBuildMatchesGoldenFiles(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.yaml")
 	if err != nil || len(files) < 2 {
@@ -87,7 +89,8 @@ func dumpResources(t *testing.T, file string) string {
 	return out.String()
 }
 
-// The waypoint reads workloads as they were meant.
+// TestWorkloadResourceDecodes verifies that the waypoint decodes the manually
+// encoded workload messages to the intended values.
 func TestWorkloadResourceDecodes(t *testing.T) {
 	mesh := loadMesh(t, "testdata/istiod.yaml")
 	for _, p := range mesh.Pods {

@@ -17,7 +17,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// fromIstiod are resources that a real istiod sent for the manifests in testdata/istiod.yaml.
+// readIstiodResources returns the resources in file, which a real istiod sent
+// for the manifests in testdata/istiod.yaml.
 func readIstiodResources(t *testing.T, file string) map[string]proto.Message {
 	t.Helper()
 	b, err := os.ReadFile(filepath.Join("../../../waypoint/config/testdata", file))
@@ -63,14 +64,15 @@ func loadMesh(t *testing.T, file string) *manifests.Mesh {
 	return m
 }
 
-// The demo's control plane sends what istiod sends: field by field the same, but for the addresses of pods.
+// TestSameAsIstiod verifies that the demo's control plane generates the same
+// resources as istiod, field by field, apart from pod addresses.
 func TestSameAsIstiod(t *testing.T) {
 	mesh := loadMesh(t, "testdata/istiod.yaml")
-	first := netip.MustParseAddr("10.244.0.2") // as in the cluster of the sample
+	first := netip.MustParseAddr("10.244.0.2") // as in the recorded cluster
 	for _, p := range mesh.Pods {
 		p.IP, first = first, first.Next()
 	}
-	got, err := Build(mesh, Options{IstioVersion: istio.V131}) // from which the sample is
+	got, err := Build(mesh, Options{IstioVersion: istio.V131}) // the version that was recorded
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -89,7 +91,7 @@ func TestSameAsIstiod(t *testing.T) {
 			}
 		}
 		if typeURL == xdsclient.TypeEndpoint {
-			continue // the sample holds some of them
+			continue // the recording has only some endpoints
 		}
 		for _, name := range got.Names(typeURL) {
 			if want[name] == nil {
@@ -99,8 +101,9 @@ func TestSameAsIstiod(t *testing.T) {
 	}
 }
 
-// same compares as JSON trees: packed messages may be serialised in different orders. Chains are looked up by name, so that
-// their order does not matter.
+// equalAsJSON reports whether a and b have the same JSON form. It does not
+// compare bytes, because packed messages may be serialized in different orders.
+// The order of filter chains is ignored.
 func equalAsJSON(t *testing.T, a, b proto.Message) bool {
 	return canonicalJSON(t, a) == canonicalJSON(t, b)
 }
@@ -122,7 +125,7 @@ func canonicalJSON(t *testing.T, m proto.Message) string {
 			return slices.Compare([]byte(x), []byte(y))
 		})
 	}
-	out, err := json.MarshalIndent(tree, "", " ") // sorted keys, stable spaces
+	out, err := json.MarshalIndent(tree, "", " ") // sorted keys and stable whitespace
 	if err != nil {
 		t.Fatal(err)
 	}

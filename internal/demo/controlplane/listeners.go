@@ -27,8 +27,9 @@ import (
 	inputv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/matching/common_inputs/network/v3"
 )
 
-// connectTerminate takes HBONE: TLS with a client certificate, CONNECT, and on to main_internal with what the handshake
-// proved in filter state.
+// connectTerminateListener returns the listener that terminates HBONE. It
+// requires mutual TLS and forwards each CONNECT stream to main_internal, with
+// the authenticated identities in filter state.
 func (b *builder) connectTerminateListener() *listenerv3.Listener {
 	state := func(key, format string, hashable bool) *filterstatev3.FilterStateValue {
 		v := filterStateValue(key, format)
@@ -74,7 +75,7 @@ func (b *builder) connectTerminateListener() *listenerv3.Listener {
 			b.routerFilter(),
 		},
 		Http2ProtocolOptions: &corev3.Http2ProtocolOptions{
-			// ztunnel opens another connection beyond these.
+			// ztunnel opens another connection when it reaches this limit.
 			MaxConcurrentStreams: wrapperspb.UInt32(100), AllowConnect: true,
 			ConnectionKeepalive: &corev3.KeepaliveSettings{Interval: seconds(10), Timeout: seconds(20)},
 		},
@@ -109,8 +110,9 @@ func filterStateValue(key, format string) *filterstatev3.FilterStateValue {
 	}
 }
 
-// mainInternal has a chain for each port of each service and finds it by address, port and, where a port has not declared
-// it, protocol.
+// mainInternalListener returns the internal listener that has the filter chains
+// for each port of each Service. It selects a chain by destination address and
+// port, and by the detected protocol if the port declares none.
 func (b *builder) mainInternalListener() *listenerv3.Listener {
 	l := &listenerv3.Listener{
 		Name: "main_internal", TrafficDirection: corev3.TrafficDirection_INBOUND,
@@ -160,7 +162,9 @@ func (b *builder) mainInternalListener() *listenerv3.Listener {
 	return l
 }
 
-// portMatch leads to the chain of a port; to one of two, by what http_inspector saw, where the protocol is not declared.
+// portMatch returns the matcher action that selects the filter chain for port p
+// of s. If the port declares no protocol, the result of http_inspector chooses
+// between the HTTP and the TCP chain.
 func (b *builder) portMatch(s *manifests.Service, p *manifests.Port) *xdsmatcherv3.Matcher_OnMatch {
 	list := chainKinds(p)
 	if len(list) == 1 {
@@ -169,7 +173,8 @@ func (b *builder) portMatch(s *manifests.Service, p *manifests.Port) *xdsmatcher
 	http := b.chainMatch(chainName(s, p.Number, "http"))
 	return nestedMatcher(&xdsmatcherv3.Matcher_MatcherTree{
 		Input: b.typedExtension("application-protocol", &inputv3.ApplicationProtocolInput{}),
-		// The quotes belong to the value: the input is a list of protocols, each in quotes.
+		// The quotes are part of the value, because the input is a list of
+		// individually quoted protocols.
 		TreeType: exactMatchMap(map[string]*xdsmatcherv3.Matcher_OnMatch{"'h2c'": http, "'http/1.1'": http}),
 	}, b.chainMatch(chainName(s, p.Number, "tcp")))
 }
@@ -198,7 +203,9 @@ func exactMatchMap(m map[string]*xdsmatcherv3.Matcher_OnMatch) *xdsmatcherv3.Mat
 	}
 }
 
-// notInspected are the ports on which every service declares the same kind of protocol.
+// uninspectedPorts returns a predicate that matches the ports on which
+// http_inspector is unnecessary, because all Services declare the same kind of
+// protocol for them. It returns nil if there are none.
 func uninspectedPorts(m *manifests.Mesh) *listenerv3.ListenerFilterChainMatchPredicate {
 	seen := map[uint16]map[string]bool{}
 	for _, s := range m.Services {
@@ -233,14 +240,16 @@ func uninspectedPorts(m *manifests.Mesh) *listenerv3.ListenerFilterChainMatchPre
 	}}
 }
 
-// connectOriginate wraps what goes to a pod of the mesh into HBONE.
+// connectOriginateListener returns the internal listener that tunnels traffic
+// to mesh pods over HBONE.
 func (b *builder) connectOriginateListener() *listenerv3.Listener {
 	l := b.originateListener("connect_originate", "%DOWNSTREAM_LOCAL_ADDRESS%", nil)
 	l.ListenerFilters = []*listenerv3.ListenerFilter{b.originalDstFilter()}
 	return l
 }
 
-// innerConnectOriginate and outerConnectOriginate are for other networks; every managed waypoint has them.
+// innerOriginateListener and outerOriginateListener return the listeners for
+// double HBONE to other networks. Every managed waypoint has them.
 func (b *builder) innerOriginateListener() *listenerv3.Listener {
 	const target = "istio.double_hbone.hbone_target_address"
 	l := b.originateListener("inner_connect_originate", "%FILTER_STATE("+target+":PLAIN)%",
@@ -295,5 +304,5 @@ func (b *builder) originalDstFilter() *listenerv3.ListenerFilter {
 	}
 }
 
-// statPrefix is what istiod calls the statistics of a port.
+// statPrefix returns the stat prefix that istiod uses for an inbound port.
 func statPrefix(port uint16) string { return fmt.Sprintf("inbound_0.0.0.0_%d;", port) }

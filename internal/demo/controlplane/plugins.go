@@ -17,8 +17,10 @@ import (
 	wasmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/wasm/v3"
 )
 
-// plugins are the filters of the WasmPlugins for a service that stand in one of these phases, those with the highest priority first. istiod sends their
-// configurations one by one; here they are in their places.
+// pluginFilters returns the filters for the WasmPlugins that apply to s in the
+// given phases, ordered by phase and then by descending priority. istiod sends
+// each plugin's configuration as a separate resource, whereas the demo inlines
+// it.
 func (b *builder) pluginFilters(s *manifests.Service, phases ...string) (out []*hcmv3.HttpFilter) {
 	var list []manifests.Plugin
 	for _, p := range b.mesh.Plugins {
@@ -53,7 +55,7 @@ func (b *builder) pluginFilters(s *manifests.Service, phases ...string) (out []*
 	return out
 }
 
-// module says where a plugin's module is.
+// wasmModuleSource returns the data source for the Wasm module at url.
 func wasmModuleSource(url string) *corev3.AsyncDataSource {
 	if file, ok := strings.CutPrefix(url, "file://"); ok {
 		return &corev3.AsyncDataSource{

@@ -20,10 +20,13 @@ import (
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 )
 
-// maxDirectBody is what istiod allows for direct responses of its default route.
+// maxDirectResponseBytes is the size limit for direct response bodies that
+// istiod sets on its default route configuration.
 const maxDirectResponseBytes = 1 << 20
 
-// serviceRoutes are those of the HTTPRoutes for a port, or one route to the service when there are none.
+// serviceRoutes returns the route configuration for port p of s. It is built
+// from the routes attached to that port, or has a single default route if there
+// are none.
 func (b *builder) serviceRoutes(name string, s *manifests.Service, p *manifests.Port) *routev3.RouteConfiguration {
 	var candidates []rankedRoute
 	found, ordered := false, false
@@ -76,12 +79,14 @@ func (b *builder) defaultRoute(cluster, host string, port uint16) *routev3.Route
 		Action: &routev3.Route_Route{Route: &routev3.RouteAction{
 			ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: cluster}, Timeout: durationpb.New(0),
 			RetryPolicy:    b.defaultRetryPolicy(),
-			MaxGrpcTimeout: durationpb.New(0), //nolint:staticcheck // deprecated, and what istiod sends
+			MaxGrpcTimeout: durationpb.New(0), //nolint:staticcheck // deprecated, but istiod sends it
 		}},
 	}
 }
 
-// retries is Istio's default: twice, what surely has not been processed, at another endpoint.
+// defaultRetryPolicy returns Istio's default retry policy. It retries up to
+// twice, on another endpoint, when the request is known not to have been
+// processed.
 func (b *builder) defaultRetryPolicy() *routev3.RetryPolicy {
 	return &routev3.RetryPolicy{
 		RetryOn:    "connect-failure,refused-stream,unavailable,cancelled,retriable-status-codes",
@@ -96,8 +101,11 @@ func (b *builder) defaultRetryPolicy() *routev3.RetryPolicy {
 	}
 }
 
-// candidate is a route with its rank among those of all HTTPRoutes: Exact before PathPrefix before RegularExpression, longer
-// paths first, then a method, then more headers, then more query parameters (Gateway API, HTTPRouteRule.matches).
+// A rankedRoute is a route with its precedence among the routes of all
+// HTTPRoutes. Exact matches rank above PathPrefix matches, which rank above
+// RegularExpression matches. Ties go to the longer path, then to a method
+// match, then to more header matches, and then to more query parameter matches
+// (Gateway API, HTTPRouteRule.matches).
 type rankedRoute struct {
 	rank  []int
 	route *routev3.Route
@@ -139,7 +147,7 @@ func matchRank(m *manifests.Match) []int {
 		method = 1
 	}
 	if kind == 2 && length == 1 {
-		kind = 0 // "/" is everything
+		kind = 0 // the prefix "/" matches every path
 	}
 	return []int{kind, length, method, len(m.Headers), len(m.Query)}
 }
@@ -206,7 +214,8 @@ func exactMatcher(v string) *matcherv3.StringMatcher {
 	return &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Exact{Exact: v}}
 }
 
-// action fills in where matching requests go, and how they are changed.
+// setRouteAction sets the action of route from rule: a redirect, a direct
+// response or a set of backends, along with any header changes and rewrites.
 func (b *builder) setRouteAction(route *routev3.Route, rule *manifests.Rule, m *manifests.Match, port uint16) {
 	var redirect *manifests.Redirect
 	var rewrite *manifests.Rewrite
@@ -251,7 +260,7 @@ func (b *builder) setRouteAction(route *routev3.Route, rule *manifests.Rule, m *
 	a := &routev3.RouteAction{
 		ClusterNotFoundResponseCode: routev3.RouteAction_INTERNAL_SERVER_ERROR, Timeout: timeout,
 		RetryPolicy: b.retryPolicy(rule.Retries), HashPolicy: hash,
-		MaxGrpcTimeout: timeout, //nolint:staticcheck // deprecated, and what istiod sends
+		MaxGrpcTimeout: timeout, //nolint:staticcheck // deprecated, but istiod sends it
 	}
 	if len(live) == 1 {
 		a.ClusterSpecifier = &routev3.RouteAction_Cluster{Cluster: b.backendCluster(live[0])}
@@ -270,7 +279,9 @@ func (b *builder) setRouteAction(route *routev3.Route, rule *manifests.Rule, m *
 	route.Action = &routev3.Route_Route{Route: a}
 }
 
-// destination is the cluster of a backend. One that is not there gets the name that istiod gives it, and answers 500.
+// backendCluster returns the cluster name for backend. A backend that does not
+// exist gets the placeholder name that istiod uses, so requests to it get a 500
+// response.
 func (b *builder) backendCluster(backend manifests.Backend) string {
 	s := b.mesh.RouteBackend(backend)
 	if s == nil || s.Port(backend.Port) == nil {
@@ -286,7 +297,8 @@ func headerOptions(h *manifests.HeaderModifier) []*corev3.HeaderValueOption {
 	var out []*corev3.HeaderValueOption
 	add := func(list []manifests.Header, action corev3.HeaderValueOption_HeaderAppendAction) {
 		for _, v := range list {
-			// A percent sign begins an operator in xDS; in the Gateway API it is one.
+			// A percent sign starts a command operator in xDS but is literal in
+			// the Gateway API, so escape it.
 			out = append(out, &corev3.HeaderValueOption{
 				Header:       &corev3.HeaderValue{Key: v.Name, Value: strings.ReplaceAll(v.Value, "%", "%%")},
 				AppendAction: action,
@@ -308,9 +320,11 @@ func applyRewrite(a *routev3.RouteAction, r *manifests.Rewrite, m *manifests.Mat
 	case p.Type == "Literal":
 		a.PrefixRewrite = p.Prefix
 	case p.Type == "ReplaceFullPath":
-		a.RegexRewrite = regexRewrite("/.*", strings.ReplaceAll(p.Full, `\`, `\\`)) // a backslash would refer to a group
+		// a backslash would refer to a capture group.
+		a.RegexRewrite = regexRewrite("/.*", strings.ReplaceAll(p.Full, `\`, `\\`))
 	case p.Prefix == "" || p.Prefix == "/":
-		// The prefix goes with the slash after it, so that /v1/x becomes /x and not //x.
+		// Remove the slash after the prefix too, so that /v1/x becomes /x and
+		// not //x.
 		a.RegexRewrite = regexRewrite("^"+regexp.QuoteMeta(matchedPrefix(m))+"(/?)(.*)", `/\2`)
 	default:
 		a.PrefixRewrite = strings.TrimSuffix(p.Prefix, "/")

@@ -23,21 +23,25 @@ import (
 	serverv3 "github.com/envoyproxy/go-control-plane/pkg/server/v3"
 )
 
-// Host is the name in the server's certificate, istiod's.
+// ServerName is the DNS name in the server's certificate. It is the same as
+// istiod's.
 const ServerName = "istiod.istio-system.svc"
 
-// pushOrder is make before break: what is referred to comes before what refers to it.
+// pushOrder is the order in which resource types are updated. It is
+// make-before-break: a resource is sent before the resources that refer to it.
 var pushOrder = []string{xdsclient.TypeCluster, xdsclient.TypeEndpoint, xdsclient.TypeListener, xdsclient.TypeWorkload}
 
-// Server serves ADS and the CA on one port with TLS, as istiod does on 15012. The stream must carry a token of the CA for the
-// namespace that the node names.
+// A Server serves ADS and the CA on one TLS port, as istiod does on port 15012.
+// An ADS stream must carry a token from the CA, and its node must be a
+// waypoint.
 type Server struct {
 	addr   string
 	grpc   *grpc.Server
 	caches map[string]*cachev3.LinearCache
 }
 
-// NewServer listens on a loopback port. Call Serve next, then Set.
+// NewServer returns a Server and a listener on a free loopback port. Call
+// [Server.Serve] with the listener, and then [Server.Set].
 func NewServer(ctx context.Context, authority *ca.CA) (*Server, net.Listener, error) {
 	cert, err := authority.IssueServer(ServerName)
 	if err != nil {
@@ -79,17 +83,18 @@ func NewServer(ctx context.Context, authority *ca.CA) (*Server, net.Listener, er
 	return s, l, nil
 }
 
-// Addr is host:port.
+// Addr returns the host:port that the server listens on.
 func (s *Server) Addr() string { return s.addr }
 
-// Serve serves until Close.
+// Serve accepts connections on l until Close is called.
 func (s *Server) Serve(l net.Listener) error { return s.grpc.Serve(l) }
 
-// Close ends all streams.
+// Close stops the server and terminates all streams.
 func (s *Server) Close() { s.grpc.Stop() }
 
-// Set puts resources into force in place of those before: new and changed ones first, in the order in which they refer to each
-// other, then removals in the opposite order. What has not changed is not sent.
+// Set replaces the served resources with r. It first sends new and changed
+// resources in dependency order, and then removals in the reverse order.
+// Unchanged resources are not sent.
 func (s *Server) Set(r Resources) error {
 	removed := map[string][]string{}
 	for _, t := range pushOrder {

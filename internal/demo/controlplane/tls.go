@@ -11,7 +11,9 @@ import (
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 )
 
-// commonTLS is the TLS context of both ends of HBONE: TLS 1.3, HTTP/2, the workload certificate, and a peer of the trust domain.
+// commonTLSContext returns the TLS context for both ends of HBONE: TLS 1.3,
+// HTTP/2 and the workload certificate. The peer's identity must be in the trust
+// domain or start with one of prefixes.
 func commonTLSContext(prefixes ...string) *tlsv3.CommonTlsContext {
 	sans := []*tlsv3.SubjectAltNameMatcher{}
 	for _, p := range append([]string{"spiffe://" + manifests.TrustDomain + "/"}, prefixes...) {
@@ -36,7 +38,8 @@ func commonTLSContext(prefixes ...string) *tlsv3.CommonTlsContext {
 	}
 }
 
-// agentSecret names a secret that the proxy's own agent holds.
+// agentSDSConfig returns a reference to the named secret, which the proxy's
+// local agent provides over SDS.
 func agentSDSConfig(name string) *tlsv3.SdsSecretConfig {
 	return &tlsv3.SdsSecretConfig{Name: name, SdsConfig: &corev3.ConfigSource{
 		ConfigSourceSpecifier: &corev3.ConfigSource_ApiConfigSource{ApiConfigSource: &corev3.ApiConfigSource{

@@ -17,7 +17,9 @@ import (
 	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 )
 
-// tracing is the default of Istio: one request of a hundred, with the tags that say who called whom. With a collector, all.
+// tracingConfig returns Istio's default tracing configuration, which samples 1%
+// of requests and tags spans with the source and destination workloads. If a
+// collector is configured, it samples all requests.
 func (b *builder) tracingConfig() *hcmv3.HttpConnectionManager_Tracing {
 	sampling := 1.0
 	if b.opts.Collector != "" {
@@ -77,10 +79,12 @@ func (b *builder) tracingConfig() *hcmv3.HttpConnectionManager_Tracing {
 	return t
 }
 
-// collectorCluster leads to the collector of traces. With Istio it would be an outbound cluster of the provider's service.
+// collectorClusterName is the name of the cluster for the trace collector. In
+// Istio, this would be the outbound cluster of the provider's Service.
 const collectorClusterName = "outbound|4317||collector.demo.svc.cluster.local"
 
-// provider is what istiod sends for a meshConfig.extensionProviders entry of kind opentelemetry.
+// tracingProvider returns the tracer configuration that istiod sends for an
+// opentelemetry entry in meshConfig.extensionProviders.
 func (b *builder) tracingProvider() *tracev3.Tracing_Http {
 	return &tracev3.Tracing_Http{Name: "envoy.tracers.opentelemetry", ConfigType: &tracev3.Tracing_Http_TypedConfig{
 		TypedConfig: b.marshalAny(&tracev3.OpenTelemetryConfig{

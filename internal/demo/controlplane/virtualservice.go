@@ -10,7 +10,8 @@ import (
 	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 )
 
-// fault is what a VirtualService makes go wrong.
+// faultConfig converts a VirtualService's fault injection to the configuration
+// of Envoy's fault filter.
 func faultConfig(in *networkingv1.HTTPFaultInjection) *faultv3.HTTPFault {
 	out := &faultv3.HTTPFault{}
 	if d := in.GetDelay(); d != nil {
@@ -22,15 +23,15 @@ func faultConfig(in *networkingv1.HTTPFaultInjection) *faultv3.HTTPFault {
 	if a := in.GetAbort(); a != nil {
 		out.Abort = &faultv3.FaultAbort{
 			ErrorType:  &faultv3.FaultAbort_HttpStatus{HttpStatus: uint32(a.GetHttpStatus())},
-			Percentage: fractionalPercent(a.GetPercentage()), //nolint:gosec // a status
+			Percentage: fractionalPercent(a.GetPercentage()), // an HTTP status fits in a uint32
 		}
 	}
 	return out
 }
 
-// percentage is a share of requests; all of them unless something else is said.
+// fractionalPercent converts p to parts per million. A nil p means 100%.
 func fractionalPercent(p *networkingv1.Percent) *typev3.FractionalPercent {
-	const million = 10_000 // of it, for each per cent
+	const million = 10_000 // parts per million in one percent
 	value := 100.0
 	if p != nil {
 		value = p.GetValue()

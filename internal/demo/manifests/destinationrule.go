@@ -13,8 +13,8 @@ type DestinationRule struct {
 	Spec               *networkingv1.DestinationRule
 }
 
-// A TrafficPolicy is the part of Istio's traffic policy that the demo simulates.
-// Any field may be nil.
+// A TrafficPolicy is the part of Istio's traffic policy that the demo
+// simulates. Any field may be nil.
 type TrafficPolicy struct {
 	LoadBalancer     *networkingv1.LoadBalancerSettings
 	ConnectionPool   *networkingv1.ConnectionPoolSettings
@@ -41,9 +41,9 @@ func (m *Mesh) Subsets(s *Service) []*networkingv1.Subset {
 	return all
 }
 
-// TrafficPolicy returns the policy for a port and subset of s. The subset may be
-// empty. As in Istio, port-level settings replace a whole policy, and a subset
-// overrides the settings that it has.
+// TrafficPolicy returns the policy for a port and subset of s. The subset may
+// be empty. As in Istio, port-level settings replace a whole policy, and a
+// subset overrides the settings that it has.
 func (m *Mesh) TrafficPolicy(s *Service, port uint16, subset string) TrafficPolicy {
 	var base, override *networkingv1.TrafficPolicy
 	for _, rule := range m.DestinationRules {
@@ -119,7 +119,8 @@ func (r *reader) checkPolicySettings(d *document, path string, s policySettings)
 	r.skipOtherFields(d, path+".outlierDetection", s.GetOutlierDetection(),
 		"consecutive5xxErrors", "consecutiveGatewayErrors", "interval", "baseEjectionTime", "maxEjectionPercent",
 		"minHealthPercent")
-	// HBONE already uses Istio's mutual TLS, so only TLS origination is missing.
+	// HBONE already uses Istio's mutual TLS, so only TLS origination is
+	// missing.
 	if mode := s.GetTls().GetMode(); mode == networkingv1.ClientTLSSettings_SIMPLE ||
 		mode == networkingv1.ClientTLSSettings_MUTUAL {
 		r.skipField(d, path+".tls")

@@ -8,5 +8,6 @@
 // [Mesh.Warnings], unless skipping it could change which requests are allowed.
 // In that case it is an error.
 //
-// Addresses are derived from object names, so they stay the same across reloads.
+// Addresses are derived from object names, so they stay the same across
+// reloads.
 package manifests

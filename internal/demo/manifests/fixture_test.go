@@ -11,8 +11,10 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the expected output in testdata")
 
-// In testdata/*.txt each section `-- name --` is a file of manifests that is added to base.yaml, and `>` lines after it say what
-// became of it: the error, or what the mesh is. Every section is a case of its own.
+// TestLoadFixtures runs the cases in testdata/*.txt. Each "-- case --" section
+// contains manifests that are loaded together with base.yaml. The lines that
+// start with ">" are the expected result, which is either the error or a
+// description of the mesh.
 func TestLoadFixtures(t *testing.T) {
 	base, err := os.ReadFile("testdata/base.yaml")
 	if err != nil {

@@ -14,16 +14,19 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// File is a YAML or JSON file of one or several documents.
+// A File is a YAML or JSON file that contains one or more documents.
 type File struct {
 	Name string
 	Data []byte
-	// Demo says that they are the demo's own, laid under those of a user. Their waypoint then serves every Service that does not opt out: a user who has
-	// not written one down made it by istioctl, in whatever namespace.
+	// Demo is true for the built-in manifests that complete a user's manifests.
+	// If such a file is loaded, the waypoint serves every Service that does not
+	// opt out. A user who supplies no Gateway is assumed to have created the
+	// waypoint with istioctl, in any namespace.
 	Demo bool
 }
 
-// ReadPath reads a file, or the manifests of a folder with its subfolders, by name.
+// ReadPath reads the file root, or all manifests in the directory root and its
+// subdirectories, in name order. It skips hidden files and directories.
 func ReadPath(root string) ([]File, error) {
 	var out []File
 	root, err := filepath.EvalSymlinks(root)
@@ -41,10 +44,11 @@ func ReadPath(root string) ([]File, error) {
 			}
 			return nil
 		}
-		if info, err := os.Stat(path); err != nil || info.IsDir() || path != root && !IsManifest(path) { // a ConfigMap's files are symbolic links
+		// Use Stat because the files of a mounted ConfigMap are symbolic links.
+		if info, err := os.Stat(path); err != nil || info.IsDir() || path != root && !IsManifest(path) {
 			return err
 		}
-		b, err := os.ReadFile(path) //nolint:gosec // the user's own
+		b, err := os.ReadFile(path) // a path that the user supplied
 		if err != nil {
 			return err
 		}
@@ -64,7 +68,8 @@ func ReadPath(root string) ([]File, error) {
 	return out, err
 }
 
-// IsManifest tells by its name whether a file is one.
+// IsManifest reports whether name is the name of a manifest: a non-hidden file
+// with the extension .yaml, .yml or .json.
 func IsManifest(name string) bool {
 	ext := filepath.Ext(name)
 	return (ext == ".yaml" || ext == ".yml" || ext == ".json") && !strings.HasPrefix(filepath.Base(name), ".")
@@ -76,18 +81,20 @@ type document struct {
 	file *File
 }
 
-// reader collects what the documents say before it is put together.
+// A reader collects the objects from all documents and then assembles them into
+// a Mesh.
 type reader struct {
 	mesh         Mesh
-	namespaces   map[string]map[string]string // labels
+	namespaces   map[string]map[string]string // labels by namespace name
 	services     []loadedService
 	pods         []*Pod
 	policies     *manifest.Set
 	warnings     warnings
-	usesDefaults bool // the mesh is the demo's, with what a user has added
+	usesDefaults bool // the input includes the built-in manifests
 }
 
-// Load reads the manifests. The error lists all that is wrong.
+// Load parses files and returns the mesh that they describe. The error lists
+// all problems that were found.
 func Load(files []File) (*Mesh, error) {
 	r := &reader{namespaces: map[string]map[string]string{}}
 	documents, sources, errs := r.parseFiles(files)
@@ -204,7 +211,8 @@ func (r *reader) readObject(d *document) error {
 	return read(d)
 }
 
-// finish puts the parts together that refer to each other.
+// finish resolves the references between objects and completes the mesh. It
+// returns all errors that it finds.
 func (r *reader) finish() error {
 	if r.mesh.Waypoint.Name == "" {
 		return errNoWaypoint

@@ -10,24 +10,28 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// TrustDomain of the demo's mesh, Istio's default.
+// TrustDomain is the trust domain of the demo's mesh, which is Istio's default.
 const TrustDomain = "cluster.local"
 
 // WaypointIP is the address of the waypoint's pod. It is outside the range of
 // the other pods.
 var WaypointIP = netip.MustParseAddr("10.245.0.1")
 
-// Mesh is what the manifests say. It is not changed after Load.
+// A Mesh holds the resources that the manifests define. It is not modified
+// after [Load] returns.
 type Mesh struct {
 	Waypoint Waypoint
-	// Services that go through the waypoint, by namespace and name.
+	// Services are the Services that use the waypoint, sorted by namespace and
+	// name.
 	Services []*Service
-	// Direct are Services without a waypoint, which nothing of the demo leads to.
+	// DirectServices are the Services without a waypoint. The demo sends no
+	// traffic to them.
 	DirectServices []*Service
 	Pods           []*Pod
-	Accounts       []Account // all that are mentioned, sorted
+	Accounts       []Account // all service accounts mentioned, sorted
 	Policies       []istio.Policy
-	// Authentications are the RequestAuthentications. Their issuers have no keys here: the demo signs tokens itself.
+	// Authentications are the RequestAuthentications. Their keys are not used,
+	// because the demo signs tokens with its own key.
 	Authentications  []istio.RequestAuthentication
 	Routes           []*Route
 	DestinationRules []DestinationRule
@@ -39,15 +43,15 @@ type Mesh struct {
 	Redefined string
 }
 
-// Waypoint is the Gateway.
+// A Waypoint identifies the waypoint's Gateway.
 type Waypoint struct {
 	Namespace, Name string
 }
 
-// Account is a service account.
+// An Account is a Kubernetes service account.
 type Account struct{ Namespace, Name string }
 
-// Principal is the identity of an account.
+// Principal returns the SPIFFE identity of the account.
 func (a Account) Principal() string {
 	return "spiffe://" + TrustDomain + "/ns/" + a.Namespace + "/sa/" + a.Name
 }
@@ -59,20 +63,21 @@ func (a Account) IsValid() bool { return accountPattern.MatchString(a.String()) 
 
 func (a Account) String() string { return a.Namespace + "/" + a.Name }
 
-// Service is a Service with its addresses.
+// A Service is a Kubernetes Service with its assigned address.
 type Service struct {
 	Namespace, Name string
 	VIP             netip.Addr
 	Ports           []Port
 	Selector        map[string]string
-	// Demo says that it is one of the demo's own, which are there beside the user's.
+	// Demo is true for a built-in Service that was added to the user's
+	// manifests.
 	Demo bool
 }
 
-// Host is the service's name in the mesh.
+// Host returns the Service's fully qualified host name.
 func (s *Service) Host() string { return s.Name + "." + s.Namespace + ".svc." + TrustDomain }
 
-// Port is a TCP port of a service.
+// A Port is a TCP port of a Service.
 type Port struct {
 	Name     string
 	Number   uint16
@@ -82,7 +87,8 @@ type Port struct {
 	targetName   string
 }
 
-// Target is the port of a pod that a service port leads to, 0 when the pod has none of that name.
+// TargetPort returns the port of pod that the Service port p forwards to. It
+// returns 0 if the target is a named port that pod does not have.
 func (p *Port) TargetPort(pod *Pod) uint16 {
 	switch {
 	case p.targetName != "":
@@ -93,34 +99,38 @@ func (p *Port) TargetPort(pod *Pod) uint16 {
 	return p.Number
 }
 
-// Protocol says what a port speaks, by its appProtocol or its name (Istio's protocol selection).
+// A Protocol is the application protocol of a port. As in Istio's protocol
+// selection, it is derived from the port's appProtocol or name.
 type Protocol uint8
 
-// What a port may speak.
+// These are the protocols that a port can have.
 const (
-	Auto Protocol = iota // not declared: the waypoint looks at the first bytes
+	Auto Protocol = iota // undeclared; detected from the first bytes
 	TCP
 	HTTP
-	HTTP2 // gRPC included
-	TLS   // of which the waypoint sees bytes alone
+	HTTP2 // includes gRPC
+	TLS   // opaque to the waypoint
 )
 
-// Pod is one pod of the demo's destination node, or a client.
+// A Pod is a pod of the demo, which acts as a backend or as a client.
 type Pod struct {
 	Namespace, Name string
 	IP              netip.Addr
 	Labels          map[string]string
 	Account         Account
 	Workload        string            // name of the Deployment, or of the pod
-	InDeployment    bool              // what Workload names
-	NamedPorts      map[string]uint16 // container ports that have a name
-	ContainerPorts  []uint16          // container ports; none: not declared
-	HBONE           bool              // false: label istio.io/dataplane-mode: none
+	InDeployment    bool              // Workload names a Deployment
+	NamedPorts      map[string]uint16 // container ports by name
+	ContainerPorts  []uint16          // empty if none are declared
+	// HBONE is false if the pod is outside the mesh because of the label
+	// istio.io/dataplane-mode: none.
+	HBONE bool
 
 	ztunnelRules authz.Chain
 }
 
-// Canonical returns the canonical service and revision, as Istio reads them off labels.
+// Canonical returns the pod's canonical service and revision, which are derived
+// from its labels as in Istio.
 func (p *Pod) Canonical() (service, revision string) {
 	return firstLabel(p.Labels, p.Workload, "service.istio.io/canonical-name", "app.kubernetes.io/name", "app"),
 		firstLabel(p.Labels, "latest", "service.istio.io/canonical-revision", "app.kubernetes.io/version", "version")
@@ -135,7 +145,7 @@ func firstLabel(labels map[string]string, fallback string, keys ...string) strin
 	return fallback
 }
 
-// Endpoints are the pods that a service selects.
+// Endpoints returns the pods that s selects.
 func (m *Mesh) Endpoints(s *Service) []*Pod {
 	var out []*Pod
 	for _, p := range m.Pods {
@@ -160,7 +170,7 @@ func matchesSelector(selector, labels map[string]string) bool {
 	return true
 }
 
-// Service finds a service that goes through the waypoint; nil when there is none.
+// Service returns the named Service if it uses the waypoint, and nil otherwise.
 func (m *Mesh) Service(namespace, name string) *Service {
 	for _, s := range m.Services {
 		if s.Namespace == namespace && s.Name == name {
@@ -170,8 +180,8 @@ func (m *Mesh) Service(namespace, name string) *Service {
 	return nil
 }
 
-// RouteBackend returns the Service that a route names as a backend, or nil if it
-// does not exist. A backend does not need to use the waypoint.
+// RouteBackend returns the Service that a route names as a backend, or nil if
+// it does not exist. A backend does not need to use the waypoint.
 func (m *Mesh) RouteBackend(b Backend) *Service {
 	for _, s := range slices.Concat(m.Services, m.DirectServices) {
 		if s.Namespace == b.Namespace && s.Name == b.Name {
@@ -181,7 +191,10 @@ func (m *Mesh) RouteBackend(b Backend) *Service {
 	return nil
 }
 
-// Backends finds the pods of Services by name, <name> or <name>.<namespace>, and returns the addresses given for them by pod.
+// BackendsByPodIP converts byName, which maps a Service (<name> or
+// <name>.<namespace>) to a backend address, into a map from the IP of each of
+// the Service's pods to that address. It returns an error for an unknown
+// Service.
 func (m *Mesh) BackendsByPodIP(byName map[string]string) (map[netip.Addr]string, error) {
 	out := map[netip.Addr]string{}
 	for name, address := range byName {
@@ -201,7 +214,8 @@ func (m *Mesh) BackendsByPodIP(byName map[string]string) (map[netip.Addr]string,
 	return out, nil
 }
 
-// Port finds a port by number; nil when there is none.
+// Port returns the Service's port with the given number, or nil if there is
+// none.
 func (s *Service) Port(number uint16) *Port {
 	for i := range s.Ports {
 		if s.Ports[i].Number == number {

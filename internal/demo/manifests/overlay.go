@@ -60,7 +60,8 @@ type overlay struct {
 // Services, pods and service accounts that own refers to but does not define,
 // and returns their descriptions.
 //
-// If own has a waypoint and a Service, it is a whole mesh and is returned as is.
+// If own has a waypoint and a Service, it is a whole mesh and is returned as
+// is.
 func Complete(own, defaults []File) (all []File, generated []string) {
 	o := &overlay{
 		defined: map[string]bool{}, externalHosts: map[string]bool{}, subsets: map[string][]map[string]string{},
@@ -94,7 +95,8 @@ func Complete(own, defaults []File) (all []File, generated []string) {
 func readValidResources(files []File) []*manifest.Resource {
 	var all []*manifest.Resource
 	for _, f := range files {
-		resources, _ := manifest.ReadResources(manifest.Source{Name: f.Name, Data: f.Data}) // Load reports errors
+		// Load reports errors.
+		resources, _ := manifest.ReadResources(manifest.Source{Name: f.Name, Data: f.Data})
 		all = append(all, resources...)
 	}
 	return all
@@ -130,7 +132,8 @@ func (o *overlay) define(r *manifest.Resource) {
 	}
 }
 
-// collectReferences records the objects that r refers to, unless the demo skips r.
+// collectReferences records the objects that r refers to, unless the demo skips
+// r.
 func (o *overlay) collectReferences(r *manifest.Resource) {
 	spec := &outlineOf(r).Spec
 	switch r.Kind {
@@ -219,8 +222,8 @@ func (o *overlay) addReference(value map[string]any, field, namespace string) {
 	}
 }
 
-// chooseWaypointName returns the first Gateway that is targeted but not defined,
-// or else fallback.
+// chooseWaypointName returns the first Gateway that is targeted but not
+// defined, or else fallback.
 func (o *overlay) chooseWaypointName(fallback Waypoint) Waypoint {
 	for _, g := range o.gateways {
 		if !o.defined["Gateway "+g.Namespace+"/"+g.Name] {

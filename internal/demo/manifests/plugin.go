@@ -11,8 +11,8 @@ import (
 // A Plugin is a WasmPlugin or a TrafficExtension.
 type Plugin struct {
 	Namespace, Name string
-	// URL locates a Wasm module or names a compiled-in Go filter. It is empty for
-	// a Lua script.
+	// URL locates a Wasm module or names a compiled-in Go filter. It is empty
+	// for a Lua script.
 	URL      string
 	Lua      string // source code
 	Phase    string // AUTHN, AUTHZ, STATS or empty
@@ -150,8 +150,8 @@ func (r *reader) addPlugin(d *document, a *Attachment, wasm *WasmModule, wasmPat
 	return nil
 }
 
-// readEnvoyFilter returns an error for an EnvoyFilter that patches the waypoint,
-// because a patch can add or remove access control.
+// readEnvoyFilter returns an error for an EnvoyFilter that patches the
+// waypoint, because a patch can add or remove access control.
 func (r *reader) readEnvoyFilter(d *document) error {
 	var spec struct {
 		TargetRefs []targetRef `json:"targetRefs"`

@@ -35,7 +35,7 @@ func (r *reader) readPods(d *document) error {
 		}
 		for _, port := range info.Ports {
 			if port.Protocol != "" && port.Protocol != "TCP" {
-				continue // it goes around every waypoint
+				continue // non-TCP traffic bypasses waypoints
 			}
 			p.ContainerPorts = append(p.ContainerPorts, port.Port)
 			if port.Name != "" {
@@ -49,7 +49,9 @@ func (r *reader) readPods(d *document) error {
 
 const dataplaneModeLabel = "istio.io/dataplane-mode"
 
-// placePods gives addresses. In the demo's cluster every pod is in the mesh unless its label says none.
+// assignPodIPs assigns an IP address to each pod and adds the pods to the mesh.
+// A pod uses HBONE unless its data plane mode label, or that of its namespace,
+// is "none".
 func (r *reader) assignPodIPs() {
 	slices.SortFunc(r.pods, func(a, b *Pod) int {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
@@ -63,7 +65,8 @@ func (r *reader) assignPodIPs() {
 	r.mesh.Pods = r.pods
 }
 
-// addClients makes a pod for each service account that has none, so that it can call.
+// addClientPods creates a pod for each service account that has none, so that
+// every account can send requests.
 func (r *reader) addClientPods() {
 	taken, has := map[netip.Addr]bool{}, map[Account]bool{}
 	for _, p := range r.mesh.Pods {
@@ -76,9 +79,9 @@ func (r *reader) addClientPods() {
 	}
 }
 
-// NewClient returns a client pod for a service account that the manifests do not
-// define. The control plane does not know the pod, so only its identity appears
-// in telemetry.
+// NewClient returns a client pod for a service account that the manifests do
+// not define. The control plane does not know the pod, so only its identity
+// appears in telemetry.
 func NewClient(a Account) *Pod { return newClientPod(a, extraClientRange, map[netip.Addr]bool{}) }
 
 func newClientPod(a Account, addresses netip.Prefix, taken map[netip.Addr]bool) *Pod {

@@ -7,23 +7,26 @@ import (
 	networkingv1 "istio.io/api/networking/v1alpha3"
 )
 
-// Route is an HTTPRoute of Services, or a VirtualService.
+// A Route is an HTTPRoute that is attached to Services, or a VirtualService.
 type Route struct {
 	Namespace, Name string
 	Parents         []Parent
 	Rules           []Rule
-	// Ordered says that the first rule that matches counts, as in a VirtualService, and not the one that says most.
+	// Ordered is true if the first matching rule applies, as in a
+	// VirtualService. Otherwise the most specific match applies, as in an
+	// HTTPRoute.
 	Ordered bool
 	doc     *document
 }
 
-// Parent is a service that a route is for. Port 0: all of its ports.
+// A Parent is a Service that a route is attached to. A Port of 0 means all of
+// the Service's ports.
 type Parent struct {
 	Namespace, Name string
 	Port            uint16
 }
 
-// Rule is one rule of a route.
+// A Rule is one rule of a route.
 type Rule struct {
 	Name     string // "" : none
 	Matches  []Match
@@ -32,12 +35,12 @@ type Rule struct {
 	Timeout  time.Duration // 0: none
 	// Retries is nil for Istio's default retry policy.
 	Retries *networkingv1.HTTPRetry
-	// Fault and Direct are a VirtualService's.
+	// Fault and DirectResponse are set only for a VirtualService.
 	Fault          *networkingv1.HTTPFaultInjection
 	DirectResponse *networkingv1.HTTPDirectResponse
 }
 
-// Match is what a request has to look like; all parts have to hold.
+// A Match is a set of conditions on a request, all of which must be met.
 type Match struct {
 	Path    *PathMatch   `json:"path"`
 	Headers []ValueMatch `json:"headers"`
@@ -50,20 +53,24 @@ type Match struct {
 	Port           uint16 // 0 matches any port
 }
 
-// PathMatch has Type Exact, PathPrefix (default) or RegularExpression, or of a VirtualService TextPrefix.
+// A PathMatch matches the request path. Its Type is Exact, PathPrefix (the
+// default) or RegularExpression, or TextPrefix for a VirtualService's plain
+// string prefix.
 type PathMatch struct {
 	Type  string `json:"type"`
 	Value string `json:"value"`
 }
 
-// ValueMatch is for a header or a query parameter; Type is Exact (default) or RegularExpression, or of a VirtualService Prefix.
+// A ValueMatch matches a header or a query parameter. Its Type is Exact (the
+// default) or RegularExpression, or Prefix for a VirtualService.
 type ValueMatch struct {
 	Type  string `json:"type"`
 	Name  string `json:"name"`
 	Value string `json:"value"`
 }
 
-// Filter changes what passes. The field that belongs to Type is set.
+// A Filter modifies a request or its response. Only the field that corresponds
+// to Type is set.
 type Filter struct {
 	Type     string          `json:"type"`
 	Request  *HeaderModifier `json:"requestHeaderModifier"`
@@ -74,20 +81,20 @@ type Filter struct {
 	_ struct{} `others:"requestMirror cors extensionRef externalAuth"`
 }
 
-// HeaderModifier sets, adds and removes headers.
+// A HeaderModifier sets, adds and removes headers.
 type HeaderModifier struct {
 	Set    []Header `json:"set"`
 	Add    []Header `json:"add"`
 	Remove []string `json:"remove"`
 }
 
-// Header is a name and a value.
+// A Header is the name and value of an HTTP header.
 type Header struct {
 	Name  string `json:"name"`
 	Value string `json:"value"`
 }
 
-// Redirect answers with a Location.
+// A Redirect responds to a request with an HTTP redirect.
 type Redirect struct {
 	Scheme     string        `json:"scheme"`
 	Hostname   string        `json:"hostname"`
@@ -96,25 +103,30 @@ type Redirect struct {
 	StatusCode int           `json:"statusCode"`
 }
 
-// Rewrite changes host and path before the request is sent on.
+// A Rewrite changes the host and path of a request before it is forwarded.
 type Rewrite struct {
 	Hostname string        `json:"hostname"`
 	Path     *PathModifier `json:"path"`
 }
 
-// PathModifier has Type ReplaceFullPath or ReplacePrefixMatch, or of a VirtualService Literal: Prefix takes the place of what matched, as it is.
+// A PathModifier changes a path. Its Type is ReplaceFullPath or
+// ReplacePrefixMatch, or Literal for a VirtualService. With Literal, Prefix
+// replaces the matched text verbatim.
 type PathModifier struct {
 	Type   string `json:"type"`
 	Full   string `json:"replaceFullPath"`
 	Prefix string `json:"replacePrefixMatch"`
 }
 
-// Backend is where a part of the requests goes.
+// A Backend is a destination that receives a weighted portion of a rule's
+// requests.
 type Backend struct {
 	Namespace, Name string
-	Port            uint16 // 0, of a VirtualService: that of the request
-	Weight          uint32
-	Subset          string // "": all pods
+	// Port may be 0 in a VirtualService, which means the port that the request
+	// was sent to.
+	Port   uint16
+	Weight uint32
+	Subset string // "": all pods
 }
 
 // checkRoute warns about the Services, ports and subsets that route refers to

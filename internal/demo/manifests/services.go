@@ -12,7 +12,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// Ranges that addresses are taken from: kind's defaults, which no machine routes.
+// Service and pod addresses are allocated from these ranges. They are kind's
+// defaults, which hosts do not route.
 var (
 	serviceRange     = netip.MustParsePrefix("10.96.0.0/16")
 	podRange         = netip.MustParsePrefix("10.244.0.0/16")
@@ -61,8 +62,10 @@ func (r *reader) readService(d *document) error {
 	return nil
 }
 
-// protocolOf is Istio's rule: appProtocol, else the part of the name before the first dash. What is not known there is looked
-// for in the bytes, save for the well-known ports of protocols in which the server speaks first.
+// portProtocol returns the protocol of p by Istio's rules: it uses appProtocol,
+// or else the part of the port's name before the first dash. An unrecognized
+// protocol is detected from the traffic, except on the well-known ports of
+// server-first protocols, which are TCP.
 func portProtocol(p manifest.ServicePortInfo) Protocol {
 	name := p.AppProtocol
 	switch name {
@@ -94,7 +97,8 @@ func portProtocol(p manifest.ServicePortInfo) Protocol {
 	return Auto
 }
 
-// placeServices gives addresses and finds out which services use the waypoint.
+// resolveServices assigns a cluster IP to each Service that has none, and
+// determines which Services use the waypoint.
 func (r *reader) resolveServices() error {
 	slices.SortFunc(r.services, func(a, b loadedService) int {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
@@ -106,7 +110,8 @@ func (r *reader) resolveServices() error {
 		}
 		taken[s.VIP] = true
 	}
-	// Manifests often leave the label to "istioctl waypoint apply --enroll-namespace".
+	// Manifests often leave the label to "istioctl waypoint apply
+	// --enroll-namespace".
 	enrollAll := r.usesDefaults || !slices.ContainsFunc(r.services, func(s loadedService) bool {
 		label := cmp.Or(s.doc.Labels[useWaypointLabel], r.namespaces[s.Namespace][useWaypointLabel])
 		return label != "" && label != "none"
@@ -149,10 +154,12 @@ func (r *reader) resolveServices() error {
 	return nil
 }
 
-// pick takes an address by name, and the next one when it is taken.
+// allocateIP returns an address in the range from and marks it as taken. The
+// address is derived from a hash of name, and the next free one is used if it
+// is taken.
 func allocateIP(from netip.Prefix, name string, taken map[netip.Addr]bool) netip.Addr {
 	h := fnv.New32a()
-	_, _ = h.Write([]byte(name)) // a hash does not fail
+	_, _ = h.Write([]byte(name)) // writing to a hash cannot fail
 	base := from.Addr().As4()
 	for n := h.Sum32(); ; n++ {
 		b := base

@@ -10,8 +10,8 @@ import (
 	networkingv1 "istio.io/api/networking/v1alpha3"
 )
 
-// appliesToMesh reports whether a VirtualService or match with the given list of
-// gateways applies to requests inside the mesh.
+// appliesToMesh reports whether a VirtualService or match with the given list
+// of gateways applies to requests inside the mesh.
 func appliesToMesh(gateways []string) bool {
 	return len(gateways) == 0 || slices.Contains(gateways, "mesh")
 }
@@ -134,7 +134,7 @@ func (r *reader) convertHTTPRule(d *document, path string, in *networkingv1.HTTP
 		redirect := &Redirect{
 			Scheme: x.GetScheme(), Hostname: x.GetAuthority(), Port: uint16(x.GetPort()),
 			StatusCode: int(cmp.Or(x.GetRedirectCode(), 301)),
-		} //nolint:gosec // a port
+		} // a port fits in a uint16
 		if x.GetUri() != "" {
 			redirect.Path = &PathModifier{Type: "ReplaceFullPath", Full: x.GetUri()}
 		}
@@ -186,7 +186,9 @@ func valueMatches(byName map[string]*networkingv1.StringMatch) []ValueMatch {
 	return out
 }
 
-// matched is the kind and the value of a match. One without a value asks that there is one.
+// convertStringMatch returns the match type and value of m. A match without a
+// value only requires presence, and becomes a regular expression that matches
+// any value.
 func convertStringMatch(m *networkingv1.StringMatch) (kind, value string) {
 	switch x := m.GetMatchType().(type) {
 	case *networkingv1.StringMatch_Exact:
@@ -199,5 +201,5 @@ func convertStringMatch(m *networkingv1.StringMatch) (kind, value string) {
 	return "RegularExpression", ".*"
 }
 
-// keys are the keys of a map, in one order.
+// sortedKeys returns the keys of m in sorted order.
 func sortedKeys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }

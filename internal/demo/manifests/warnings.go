@@ -8,7 +8,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// warnings collects one warning per object, in the order of their first problem.
+// warnings collects one warning per object, in the order of their first
+// problem.
 type warnings struct {
 	objects  []string
 	problems map[string][]string
@@ -54,8 +55,8 @@ func (r *reader) skipOtherFields(d *document, path string, m proto.Message, supp
 	}
 }
 
-// otherFields returns the JSON names of the fields of m that are set and are not
-// in supported.
+// otherFields returns the JSON names of the fields of m that are set and are
+// not in supported.
 func otherFields(m proto.Message, supported ...string) []string {
 	var names []string
 	message := m.ProtoReflect()

@@ -14,14 +14,18 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
 )
 
-// app is the program of a pod: Istio's helloworld for HTTP, with TLS or without, an echo of lines for anything else.
+// A podApp is the application that runs in a demo pod. For HTTP, with or
+// without TLS, it behaves like Istio's helloworld sample. For other protocols
+// it echoes lines.
 type podApp struct {
 	version, instance string
-	backend           string // the address of a program that runs already, in place of ours
-	tlsConfig         *tls.Config
-	listener          net.Listener
-	httpConns         *handoffListener
-	server            *http.Server
+	// backend, if not empty, is the address of a user's server that replaces
+	// the built-in application.
+	backend   string
+	tlsConfig *tls.Config
+	listener  net.Listener
+	httpConns *handoffListener
+	server    *http.Server
 }
 
 func newPodApp(p *manifests.Pod, backend string, tlsConfig *tls.Config) (*podApp, error) {
@@ -42,12 +46,13 @@ func newPodApp(p *manifests.Pod, backend string, tlsConfig *tls.Config) (*podApp
 	protocols.SetHTTP1(true)
 	protocols.SetUnencryptedHTTP2(true)
 	a.server = &http.Server{Handler: a, Protocols: protocols, ReadHeaderTimeout: time.Minute}
-	go func() { _ = a.server.Serve(a.httpConns) }() // ends with close
+	go func() { _ = a.server.Serve(a.httpConns) }() // returns when close is called
 	go a.acceptLoop()
 	return a, nil
 }
 
-// is tells whether the program would be the same for a pod.
+// matches reports whether a is the application that newPodApp would create for
+// p and backend.
 func (a *podApp) matches(p *manifests.Pod, backend string) bool {
 	_, version := p.Canonical()
 	return a.backend == backend && a.instance == p.Name && a.version == version
@@ -78,15 +83,17 @@ func (a *podApp) acceptLoop() {
 	}
 }
 
-// tlsHandshake is the first byte of a TLS connection (RFC 8446, 5.1).
+// tlsHandshakeRecordType is the first byte of a TLS connection (RFC 8446,
+// section 5.1).
 const tlsHandshakeRecordType = 22
 
-// serve hands a connection that begins like HTTP to the HTTP server, and echoes the lines of any other.
+// serveConn passes c to the HTTP server if it starts with a TLS handshake or an
+// HTTP method. Otherwise it echoes each line that it reads from c.
 func (a *podApp) serveConn(c net.Conn) {
 	r := bufio.NewReader(c)
 	first, err := r.Peek(3)
 	if err != nil {
-		_ = c.Close() // closed without a word
+		_ = c.Close() // closed before sending enough data
 		return
 	}
 	p := &peekedConn{Conn: c, r: r}
@@ -112,10 +119,13 @@ func (a *podApp) serveConn(c net.Conn) {
 	}
 }
 
-// InstanceHeader of each answer names the pod; the demo prints it.
+// InstanceHeader is the response header that names the pod that responded. The
+// demo prints its value.
 const InstanceHeader = "X-Hello-Instance"
 
-// ServeHTTP answers as Istio's helloworld does. On other paths than /hello it also says what it saw, to show what a route did.
+// ServeHTTP responds like Istio's helloworld sample. For paths other than
+// /hello, it also echoes the request line and headers, to show the effect of
+// routes.
 func (a *podApp) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set(InstanceHeader, a.instance)
 	fmt.Fprintf(w, "Hello version: %s, instance: %s\n", a.version, a.instance)
@@ -137,7 +147,8 @@ type peekedConn struct {
 
 func (p *peekedConn) Read(b []byte) (int, error) { return p.r.Read(b) }
 
-// handed is a listener for connections that somebody else accepted.
+// A handoffListener is a net.Listener that yields connections that were
+// accepted elsewhere and passed to handOff.
 type handoffListener struct {
 	conns  chan net.Conn
 	closed chan struct{}

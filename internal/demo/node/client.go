@@ -15,8 +15,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
-// Client is the client node: it opens tunnels through the waypoint with the certificate of the pod that calls, as ztunnel
-// does. Each pod has connections of its own. It is safe for concurrent use.
+// A Client is the demo's client node. Like ztunnel, it opens tunnels through
+// the waypoint with the certificate of the calling pod, and uses separate
+// connections for each pod. It is safe for concurrent use.
 type Client struct {
 	ca      *ca.CA
 	network *Network
@@ -31,12 +32,15 @@ type connKey struct {
 	waypoint netip.AddrPort
 }
 
-// NewClient makes a client node.
+// NewClient returns a client node that obtains certificates from authority and
+// dials through network.
 func NewClient(authority *ca.CA, network *Network) *Client {
 	return &Client{ca: authority, network: network, conns: map[connKey]*h2.Conn{}}
 }
 
-// Tunnel opens a CONNECT from a pod to a target (VIP:port) through the waypoint at an address, which has to prove an identity.
+// Tunnel opens an HBONE tunnel from the pod from to target, which is a
+// VIP:port, through the waypoint at the given address. The waypoint's
+// certificate must have the given identity.
 func (c *Client) Tunnel(
 	ctx context.Context, from *manifests.Pod, waypoint netip.AddrPort, identity, target string,
 ) (net.Conn, error) {
@@ -47,7 +51,7 @@ func (c *Client) Tunnel(
 			return nil, fmt.Errorf("cannot connect to the waypoint: %w", err)
 		}
 		stream, err := conn.Open()
-		if err != nil { // it ended, or has all the streams that it may have
+		if err != nil { // closed, or at its stream limit
 			c.removeConn(k, conn)
 			if try == 0 {
 				continue
@@ -93,7 +97,7 @@ func (c *Client) removeConn(k connKey, conn *h2.Conn) {
 	c.mu.Unlock()
 }
 
-// Close ends all connections.
+// Close closes all connections to the waypoint.
 func (c *Client) Close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

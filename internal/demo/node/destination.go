@@ -20,8 +20,9 @@ import (
 
 const hbonePort = 15008
 
-// Destination is the destination node: it terminates HBONE for each pod, with the pod's certificate, as ztunnel does, and runs
-// the program of the pod.
+// A Destination is the demo's destination node. Like ztunnel, it terminates
+// HBONE for each pod with that pod's certificate. It also runs each pod's
+// application.
 type Destination struct {
 	ca      *ca.CA
 	network *Network
@@ -31,7 +32,7 @@ type Destination struct {
 	pods map[netip.Addr]*runningPod
 }
 
-// running is a pod at work.
+// A runningPod is a pod whose application has been started.
 type runningPod struct {
 	pod      *manifests.Pod
 	app      *podApp
@@ -39,7 +40,8 @@ type runningPod struct {
 	stop     context.CancelFunc
 
 	mu sync.Mutex
-	// current is the pod from the latest manifests, which has the current policies.
+	// current is the pod from the latest manifests, which has the current
+	// policies.
 	current *manifests.Pod
 	// open holds the tunnels in use, so that a policy change can reset them.
 	open map[*h2.Stream]tunnelPeer
@@ -83,12 +85,14 @@ func (r *runningPod) updatePolicies(p *manifests.Pod) {
 	}
 }
 
-// NewDestination makes a destination node without pods.
+// NewDestination returns a destination node that has no pods.
 func NewDestination(authority *ca.CA, network *Network, log *slog.Logger) *Destination {
 	return &Destination{ca: authority, network: network, log: log, pods: map[netip.Addr]*runningPod{}}
 }
 
-// Sync starts and stops pods until those of the list run. backends are programs that run already, as host:port, by the address of the pod whose they are.
+// Sync starts and stops pods so that exactly the given pods are running. The
+// backends map gives, by pod IP, the host:port of a user's server that replaces
+// the pod's built-in application.
 func (d *Destination) Sync(pods []*manifests.Pod, backends map[netip.Addr]string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -120,7 +124,7 @@ func (d *Destination) Sync(pods []*manifests.Pod, backends map[netip.Addr]string
 
 // Close stops all pods.
 func (d *Destination) Close() {
-	_ = d.Sync(nil, nil) // stopping does not fail
+	_ = d.Sync(nil, nil) // stopping pods cannot fail
 }
 
 func (d *Destination) startPod(p *manifests.Pod, backend string) (*runningPod, error) {
@@ -183,7 +187,9 @@ func (d *Destination) stopPod(r *runningPod) {
 	r.app.close()
 }
 
-// listens are the ports that a pod's program listens on: those that its containers declare, and any (0) if they declare none.
+// listenPorts returns the ports that the application of p listens on, which are
+// its declared container ports. If it declares none, the result is the single
+// port 0, which means any port.
 func listenPorts(p *manifests.Pod) []uint16 {
 	if len(p.ContainerPorts) == 0 {
 		return []uint16{0}
@@ -202,9 +208,10 @@ func peerPrincipal(s *h2.Stream) string {
 	return ""
 }
 
-// This handles one stream of an HBONE connection from principal. Like ztunnel, it
-// responds with 400 unless the stream is a CONNECT to this pod, with 401 if a
-// policy denies it, and with 503 if the application is unreachable.
+// serveStream handles one stream of an HBONE connection from principal. Like
+// ztunnel, it responds with 400 unless the stream is a CONNECT to this pod,
+// with 401 if a policy denies it, and with 503 if the application is
+// unreachable.
 func (r *runningPod) serveStream(s *h2.Stream, principal string) {
 	var h message.Head
 	if _, err := s.ReadHead(&h); err != nil {
@@ -239,10 +246,11 @@ func (r *runningPod) serveStream(s *h2.Stream, principal string) {
 	relay(s.Tunnel(), c.(*net.TCPConn))
 }
 
-// bridge copies in both directions, half-closes included, until both are done.
+// relay copies data between t and c in both directions, propagating
+// half-closes, until both directions are done.
 func relay(t message.Conn, c *net.TCPConn) {
 	t.OnReset(func(*message.ResetError) {
-		_ = c.SetLinger(0) // the program sees a reset too
+		_ = c.SetLinger(0) // propagate the reset to the application
 		_ = c.Close()
 	})
 	done := make(chan struct{})

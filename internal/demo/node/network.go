@@ -1,6 +1,8 @@
-// Package node is the demo's data plane around the waypoint: a network of virtual addresses on loopback, a client node, which
-// is the ztunnel and the pods that call, and a destination node, which is the ztunnel and the pods that are called. Between
-// them and the waypoint everything goes over real sockets with real TLS.
+// Package node implements the demo's data plane around the waypoint. A
+// [Network] maps virtual addresses to loopback. A [Client] node acts as the
+// ztunnel and pods that send requests, and a [Destination] node acts as the
+// ztunnel and pods that receive them. All traffic between the nodes and the
+// waypoint uses real sockets and real TLS.
 package node
 
 import (
@@ -12,23 +14,26 @@ import (
 	"time"
 )
 
-// Network leads virtual addresses, those of pods and the waypoint, to loopback sockets, and tells the waypoint which pod is
-// behind a connection. It is what [waypoint.Config] takes as Dialer and Listen. It is safe for concurrent use.
+// A Network maps the virtual addresses of pods and of the waypoint to loopback
+// sockets, and makes connections appear to originate from the calling pod's
+// address. It provides the Dialer and Listen fields of [waypoint.Config]. It is
+// safe for concurrent use.
 type Network struct {
 	mu          sync.Mutex
-	routes      map[netip.AddrPort]string // port 0: any port
-	sourceIPs   map[string]netip.Addr     // by the client's end of a loopback connection
-	sourceAdded chan struct{}             // closed and replaced when a source came
+	routes      map[netip.AddrPort]string // port 0 matches any port
+	sourceIPs   map[string]netip.Addr     // keyed by the dialer's loopback address
+	sourceAdded chan struct{}             // closed and replaced on each new source
 }
 
-// NewNetwork makes an empty network.
+// NewNetwork returns a Network that has no routes.
 func NewNetwork() *Network {
 	return &Network{
 		routes: map[netip.AddrPort]string{}, sourceIPs: map[string]netip.Addr{}, sourceAdded: make(chan struct{}),
 	}
 }
 
-// Route leads a virtual address to a socket. Port 0 stands for all ports; "" takes the address away.
+// SetRoute maps the address virtual to the real address socket. Port 0 in
+// virtual matches all ports. An empty socket removes the mapping.
 func (n *Network) SetRoute(virtual netip.AddrPort, socket string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -39,7 +44,8 @@ func (n *Network) SetRoute(virtual netip.AddrPort, socket string) {
 	n.routes[virtual] = socket
 }
 
-// DialContext connects to a virtual address. A loopback address is dialled as it is.
+// DialContext connects to the socket that the virtual address maps to. A
+// loopback address is dialed directly.
 func (n *Network) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	a, err := netip.ParseAddrPort(address)
 	if err != nil {
@@ -61,7 +67,8 @@ func (n *Network) DialContext(ctx context.Context, network, address string) (net
 	return d.DialContext(ctx, network, socket)
 }
 
-// DialFrom connects as a pod: the other side sees the pod's address.
+// DialFrom connects to address on behalf of a pod, so that the accepting side
+// sees source as the remote IP.
 func (n *Network) DialFrom(ctx context.Context, source netip.Addr, address string) (net.Conn, error) {
 	c, err := n.DialContext(ctx, "tcp", address)
 	if err != nil {
@@ -75,7 +82,8 @@ func (n *Network) DialFrom(ctx context.Context, source netip.Addr, address strin
 	return c, nil
 }
 
-// Listen binds a loopback socket for the waypoint's address host.
+// Listen returns a function that listens on a free loopback port and maps the
+// requested port of the virtual address host to it.
 func (n *Network) Listen(host netip.Addr) func(netip.AddrPort) (net.Listener, error) {
 	return func(a netip.AddrPort) (net.Listener, error) {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -100,8 +108,10 @@ func (l *virtualListener) Accept() (net.Conn, error) {
 	return &virtualConn{Conn: c, network: l.network}, nil
 }
 
-// conn shows the pod's address. It is looked up when it is asked for, since a connection may be accepted before its client
-// knows its own end.
+// A virtualConn is an accepted connection whose RemoteAddr is the calling pod's
+// virtual address. The address is looked up on first use, because the
+// connection may be accepted before the dialer has registered its local
+// address.
 type virtualConn struct {
 	net.Conn
 	network *Network
@@ -109,7 +119,9 @@ type virtualConn struct {
 	remote  net.Addr
 }
 
-// sourceWait is long beside the microseconds that it takes, and short for somebody who came from elsewhere.
+// sourceLookupTimeout is how long RemoteAddr waits for the dialer to register
+// its pod address. Registration takes microseconds, so only connections from
+// outside the Network wait this long.
 const sourceLookupTimeout = 500 * time.Millisecond
 
 func (c *virtualConn) RemoteAddr() net.Addr {

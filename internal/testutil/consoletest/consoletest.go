@@ -1,26 +1,32 @@
-// Package consoletest runs the examples of a Markdown file, and compares what they print.
+// Package consoletest runs the command-line examples in a Markdown file and
+// verifies their output.
 //
-// A fenced block after a line that ends with a file name and a colon is a file, which the examples after it can read. So is one with a file name
-// after its language, which readers do not see:
+// A fenced block defines a file if the preceding line ends with a file name and
+// a colon, or if a file name follows the block's language, where readers do not
+// see it. Later examples can read the file:
 //
 //	This is `policies/cart.yaml`:
 //
 //	```yaml
-//	apiVersion: …
+//	apiVersion: ...
 //	```
 //
-// A block of language console holds commands and what they print, standard output and standard error as they come:
+// A block with the language "console" contains commands and their output, with
+// standard output and standard error interleaved:
 //
 //	```console
 //	$ waypoint authz check -f policies/ --path /cart
-//	ALLOW: …
+//	ALLOW: ...
 //	$ echo $?
 //	0
 //	```
 //
-// Commands are run in the test's process, with the quoting of a shell but without its other powers: `cat <file> |` before a
-// command is its standard input, and `echo $?` the exit code of the command before. A command without `echo $?` after it has to
-// end with 0 or 1, which are verdicts. All blocks of a file share one directory.
+// Commands run in the test's process. Shell quoting is supported, but few other
+// shell features are: "cat <file> |" before a command supplies its standard
+// input, "> <file>" after it redirects its standard output, and "echo $?"
+// prints the previous command's exit code. A command that is not followed by
+// "echo $?" must exit with 0 or 1, the codes for a positive or negative result.
+// All blocks of a Markdown file share one working directory.
 package consoletest
 
 import (
@@ -35,10 +41,13 @@ import (
 	"testing"
 )
 
-// Main runs the program with arguments (without its name), and returns its exit code.
+// A Main runs the program under test with args, which exclude the program's
+// name, and returns its exit code.
 type Main func(args []string, stdin io.Reader, stdout, stderr io.Writer) int
 
-// Run runs the examples of a file, in a directory of their own. With update it rewrites the file with what they print.
+// Run runs the examples in file in a temporary directory and fails the test if
+// their output differs from the file. If update is true, it rewrites the file
+// with the actual output instead.
 func Run(t *testing.T, file, program string, main Main, update bool) {
 	t.Helper()
 	file, err := filepath.Abs(file)
@@ -67,7 +76,7 @@ func Run(t *testing.T, file, program string, main Main, update bool) {
 	}
 }
 
-// firstDifference shows where two texts part.
+// firstDifference describes the first line at which got and want differ.
 func firstDifference(got, want string) string {
 	a, b := strings.Split(got, "\n"), strings.Split(want, "\n")
 	for i := range min(len(a), len(b)) {
@@ -80,13 +89,16 @@ func firstDifference(got, want string) string {
 }
 
 type runner struct {
-	program          string
-	main             Main
-	lastExitCode     int
-	uncheckedCommand string // command of which the exit code has not been looked at
+	program      string
+	main         Main
+	lastExitCode int
+	// uncheckedCommand is the last command, unless "echo $?" has printed its
+	// exit code.
+	uncheckedCommand string
 }
 
-// markdown returns the text with what the commands print in place of what was there.
+// runMarkdown runs the examples in text and returns text with the expected
+// output replaced by the actual output.
 func (r *runner) runMarkdown(text string) (string, error) {
 	var out, block strings.Builder
 	fence, info, before := "", "", ""
@@ -123,7 +135,8 @@ func (r *runner) runMarkdown(text string) (string, error) {
 	return out.String(), r.checkLastExitCode()
 }
 
-// announced is the end of a line that names the file that follows.
+// fileNamePattern matches the end of a line that names the file defined by the
+// next block.
 var fileNamePattern = regexp.MustCompile("`([^`\\s]+\\.[a-z]+)`:$")
 
 func cutFence(line string) (mark, info string, ok bool) {
@@ -152,14 +165,15 @@ func (r *runner) runBlock(info, body string) (string, error) {
 	return body, nil
 }
 
-// console runs the commands of a block.
+// runConsoleBlock runs the commands in body and returns them, each followed by
+// its output.
 func (r *runner) runConsoleBlock(body string) (string, error) {
 	var out strings.Builder
 	lines := strings.SplitAfter(body, "\n")
 	for i := 0; i < len(lines); i++ {
 		command, ok := strings.CutPrefix(lines[i], "$ ")
 		if !ok {
-			continue // what was printed before
+			continue // skip the previously recorded output
 		}
 		out.WriteString(lines[i])
 		for strings.HasSuffix(command, "\\\n") && i+1 < len(lines) {
@@ -179,7 +193,8 @@ func (r *runner) runConsoleBlock(body string) (string, error) {
 	return out.String(), nil
 }
 
-// settle wants the exit code of the last command to be a verdict, if nobody looked at it.
+// checkLastExitCode returns an error if the last command exited with a code
+// above 1 and no "echo $?" followed it.
 func (r *runner) checkLastExitCode() error {
 	if r.uncheckedCommand != "" && r.lastExitCode > 1 {
 		return fmt.Errorf("%s: exit code %d; write `$ echo $?` after it if that is meant",
@@ -231,7 +246,8 @@ func (r *runner) runCommand(command string) (string, error) {
 	return out.String(), nil
 }
 
-// split takes a command line apart as a shell does, as far as quotes go.
+// splitShellWords splits line into words as a shell would. It handles single
+// and double quotes, but no escapes or expansions.
 func splitShellWords(line string) ([]string, error) {
 	var words []string
 	var word strings.Builder

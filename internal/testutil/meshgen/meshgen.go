@@ -1,12 +1,14 @@
-// Package meshgen writes folders of manifests that look like those of a real mesh, for tests and benchmarks that need many of them.
+// Package meshgen generates directories of manifests that resemble a real mesh,
+// for tests and benchmarks that need large inputs.
 //
-//	err := meshgen.Write(dir, meshgen.Options{Policies: 20_000})
+//	err := meshgen.Write(dir, meshgen.Options{PolicyCount: 20_000})
 //
-// Each team has a namespace with Services, the Deployments behind them, and some twenty policies: most name a Service in targetRefs, some select
-// pods, a few hold for the whole namespace or for its waypoint. Half of the namespaces use a waypoint, the others have the pods' ztunnels or
-// sidecars. The root namespace has a policy for the whole mesh. The same options write the same files.
-//
-// It is part of the command line's inside, which may change with any release: see docs/reference/compatibility.md.
+// Each team has a namespace with Services, their Deployments, and twenty
+// policies. Most policies apply to one Service, through targetRefs or a pod
+// selector, and a few apply to the whole namespace or its waypoint. Half of the
+// namespaces use a waypoint, and the others rely on ztunnel or sidecars. The
+// root namespace has one mesh-wide policy. The same options always produce the
+// same files.
 package meshgen
 
 import (
@@ -16,24 +18,29 @@ import (
 	"strings"
 )
 
-// Options of Write.
+// Options configures [Write].
 type Options struct {
-	// Policies is how many AuthorizationPolicies there are, about.
+	// PolicyCount is the approximate number of AuthorizationPolicies to
+	// generate.
 	PolicyCount int
-	// Changed adds a method to one rule of the first namespace, for comparing two folders.
+	// Changed adds a method to one rule in the first namespace, so that two
+	// generated directories can be compared.
 	Changed bool
-	// Varied gives each namespace a dozen Services, and policies one to four rules of which no two are alike, as people write them over the years.
+	// Varied makes the mesh more like one that has grown over years. Each
+	// namespace gets twelve Services, and each policy has one to four distinct
+	// rules.
 	Varied bool
 }
 
-// perNamespace is how many policies a team has, services how many Services.
+// The number of policies and Services that each team has.
 const (
 	policiesPerNamespace       = 20
 	servicesPerNamespace       = 8
 	variedServicesPerNamespace = 12 // with Options.Varied
 )
 
-// Write makes a folder for each namespace, and one for the mesh.
+// Write creates in dir one subdirectory for each namespace and one for the
+// mesh-wide resources.
 func Write(dir string, o Options) error {
 	files := map[string]string{"mesh/mesh.yaml": rootNamespaceManifest}
 	for i := range max(o.PolicyCount/policiesPerNamespace, 1) {
@@ -75,7 +82,7 @@ spec:
     - source: {namespaces: [legacy]}
 `
 
-// team is a namespace.
+// A team generates the manifests of one namespace.
 type team struct {
 	name    string
 	number  int
@@ -83,7 +90,7 @@ type team struct {
 	varied  bool
 }
 
-// services is how many it has.
+// serviceCount returns the number of Services in the team's namespace.
 func (t *team) serviceCount() int {
 	if t.varied {
 		return variedServicesPerNamespace
@@ -91,7 +98,8 @@ func (t *team) serviceCount() int {
 	return servicesPerNamespace
 }
 
-// ambient tells how its pods take part in the mesh, waypoint whether its Services use one.
+// isAmbient reports whether the team's pods use ambient mode instead of
+// sidecars.
 func (t *team) isAmbient() bool    { return t.number%4 != 3 }
 func (t *team) usesWaypoint() bool { return t.number%2 == 0 }
 
@@ -167,7 +175,7 @@ func (t *team) policiesYAML() string {
 	return b.String()
 }
 
-// policy writes the i-th policy of a team.
+// writePolicy writes the team's i-th policy to b.
 func (t *team) writePolicy(b *strings.Builder, i int) {
 	name, head, rule := serviceName(i%t.serviceCount()), "", ""
 	caller := fmt.Sprintf("cluster.local/ns/team-%04d/sa/%s", t.number/7*7+i%7, serviceName((i+3)%servicesPerNamespace))

@@ -9,14 +9,18 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// Question is a request, and what it is for.
+// A TargetedQuery is a request together with its target.
 type TargetedQuery struct {
 	query.Query
-	For string // as --for; "" leaves it to the input
+	For string // as in --for; "" to infer from the input
 }
 
-// Small makes a small mesh and a question for it: sidecars, ambient mode and neither, gateways, several waypoints with their labels, routes, tokens, and policies with selectors,
-// target references and a GatewayClass. Some of what is there the input does not tell. The same seed gives the same.
+// RandomMesh returns the manifests of a small random mesh and a request to
+// evaluate against it. The mesh can include pods with sidecars, in ambient mode
+// and outside the mesh, gateways, several labeled waypoints, routes and
+// RequestAuthentications. Its policies use selectors, targetRefs or a
+// GatewayClass. Some resources are deliberately missing from the manifests. The
+// same seed always gives the same result.
 func RandomMesh(seed uint64) (string, TargetedQuery) {
 	g := &randomGenerator{rand.New(rand.NewPCG(seed, 7))}
 	return g.meshYAML(), g.randomQuery()
@@ -104,7 +108,9 @@ func (g *randomGenerator) emitPolicy(object func(string, ...any), i int) {
 		scope, RandomRules(g.Rand))
 }
 
-// Rules makes the field rules of a policy in namespace shop, for clients of namespace web and for the waypoint of its own; "" in one of eight cases.
+// RandomRules returns a random YAML "rules" field for a policy in the namespace
+// shop. The rules refer to clients in the namespace web and to shop's waypoint.
+// In one of eight cases the result is empty.
 func RandomRules(r *rand.Rand) string {
 	g := &randomGenerator{r}
 	from := g.pick("", "", "from: [{source: {principals: [cluster.local/ns/web/sa/front]}}]",

@@ -9,37 +9,46 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// Life is the life of a request as a test wants it. Its zero value is that of a request without a body and without a route.
+// FakeCallbacks is a configurable implementation of [filter.Callbacks] for
+// tests. The zero value describes a request without a body or a route.
 type FakeCallbacks struct {
-	// Config is every filter's per-route configuration.
+	// PerRouteConfig is the per-route configuration of every filter.
 	PerRouteConfig any
-	// To is the route, and Cluster where it leads.
+	// MatchedRoute and Cluster are the results of Route.
 	MatchedRoute any
 	Cluster      string
-	// Cleared counts the calls of ClearRoute.
+	// ClearRouteCalls counts the calls to ClearRoute.
 	ClearRouteCalls int
 
-	// Body is the message's body, of which nothing has been sent on. Partial: there is more than that, which never comes.
+	// Body is the message's body, none of which has been forwarded yet. If
+	// BodyIncomplete is true, the body has more bytes that never arrive.
 	Body           []byte
 	BodyIncomplete bool
-	// Trailers are those of Body.
+	// Trailers holds the trailers that follow Body.
 	Trailers *header.Fields
-	// Unreadable is the error of reading the body.
+	// ReadErr, if non-nil, is the error that ReadBody returns.
 	ReadErr error
-	// Bodies are those that PassBody has named since the last call of [Pass].
+	// BodyFilters lists the filters passed to AddBodyFilter since the last call
+	// to [RunBodyFilters].
 	BodyFilters []filter.BodyFilter
-	// Given is what GiveBody has named; Set what SetBody has put in the body's place.
+	// BodySource is the argument of SetBodySource, and ReplacedBody is the
+	// argument of SetBody.
 	BodySource   filter.BodySource
 	ReplacedBody []byte
-	// Full: there is no memory to hold anything. Held is what filters hold.
+	// If BudgetExhausted is true, Hold fails. HeldBytes is the total that
+	// filters have reserved with Hold.
 	BudgetExhausted bool
 	HeldBytes       int
 
-	// Left: the client gave up before the filter could wait.
+	// Aborted simulates a client that disconnected before the filter began to
+	// wait.
 	Aborted bool
-	// Leaves is closed when the client gives up while a filter waits for something else than Wait; nil: it stays.
+	// Abort, when closed, simulates a client that disconnects while a filter
+	// has an OnAbort callback registered. If it is nil, the client stays
+	// connected.
 	Abort chan struct{}
-	// Slept is how long filters have waited. Nobody really does.
+	// TotalWait is the sum of the durations passed to Wait, which does not
+	// actually sleep.
 	TotalWait time.Duration
 
 	endCallbacks []func()
@@ -47,22 +56,23 @@ type FakeCallbacks struct {
 
 var _ filter.Callbacks = (*FakeCallbacks)(nil)
 
-// LifeOf returns the life of an exchange that New or On has made.
+// CallbacksOf returns the fake callbacks of an exchange created by [New] or
+// [NewOnConn].
 func CallbacksOf(x *filter.Exchange) *FakeCallbacks { return x.Callbacks.(*FakeCallbacks) }
 
-// PerRoute returns Config.
+// PerRoute returns l.PerRouteConfig.
 func (l *FakeCallbacks) PerRoute(string) any { return l.PerRouteConfig }
 
-// Route returns To and Cluster.
+// Route returns l.MatchedRoute and l.Cluster.
 func (l *FakeCallbacks) Route() (any, string) { return l.MatchedRoute, l.Cluster }
 
-// ClearRoute counts.
+// ClearRoute increments l.ClearRouteCalls.
 func (l *FakeCallbacks) ClearRoute() { l.ClearRouteCalls++ }
 
-// HasBody tells whether there is a body.
+// HasBody reports whether l.Body is non-nil.
 func (l *FakeCallbacks) HasBody() bool { return l.Body != nil }
 
-// ReadBody returns Body, cut off at limit.
+// ReadBody returns l.Body truncated to limit bytes, or l.ReadErr if it is set.
 func (l *FakeCallbacks) ReadBody(limit int) ([]byte, bool, error) {
 	if l.ReadErr != nil {
 		return nil, false, l.ReadErr
@@ -70,13 +80,13 @@ func (l *FakeCallbacks) ReadBody(limit int) ([]byte, bool, error) {
 	return l.Body[:min(len(l.Body), limit)], len(l.Body) <= limit && !l.BodyIncomplete, nil
 }
 
-// PassBody notes b.
+// AddBodyFilter appends b to l.BodyFilters.
 func (l *FakeCallbacks) AddBodyFilter(b filter.BodyFilter) { l.BodyFilters = append(l.BodyFilters, b) }
 
-// SetBody notes b, which is the body from now on.
+// SetBody stores b in l.Body and l.ReplacedBody.
 func (l *FakeCallbacks) SetBody(b []byte) { l.ReplacedBody, l.Body = b, b }
 
-// TakeBody gives Body as a reader.
+// TakeBody returns a source that reads l.Body, or nil if there is no body.
 func (l *FakeCallbacks) TakeBody() filter.BodySource {
 	if l.Body == nil {
 		return nil
@@ -84,23 +94,24 @@ func (l *FakeCallbacks) TakeBody() filter.BodySource {
 	return &completeBody{bytes.NewReader(l.Body)}
 }
 
-// GiveBody notes s.
+// SetBodySource stores s in l.BodySource.
 func (l *FakeCallbacks) SetBodySource(s filter.BodySource) { l.BodySource = s }
 
-// whole is a body that is there completely.
+// A completeBody is a [filter.BodySource] for a body that has fully arrived.
 type completeBody struct{ *bytes.Reader }
 
 func (w *completeBody) Buffered() (int, bool)   { return w.Len(), true }
 func (w *completeBody) Trailer() *header.Fields { return nil }
 func (w *completeBody) Close()                  {}
 
-// Trailer returns Trailers.
+// Trailer returns l.Trailers.
 func (l *FakeCallbacks) Trailer() *header.Fields { return l.Trailers }
 
-// OnEnd notes f, for End.
+// OnEnd registers f to be called by [FakeCallbacks.End].
 func (l *FakeCallbacks) OnEnd(f func()) { l.endCallbacks = append(l.endCallbacks, f) }
 
-// End ends the request.
+// End simulates the end of the request by calling the functions passed to
+// OnEnd.
 func (l *FakeCallbacks) End() {
 	for _, f := range l.endCallbacks {
 		f()
@@ -108,7 +119,8 @@ func (l *FakeCallbacks) End() {
 	l.endCallbacks = nil
 }
 
-// Hold adds to Held, unless Full.
+// Hold adds n to l.HeldBytes. It returns false instead if l.BudgetExhausted is
+// set.
 func (l *FakeCallbacks) Hold(n int) bool {
 	if l.BudgetExhausted {
 		return false
@@ -117,7 +129,8 @@ func (l *FakeCallbacks) Hold(n int) bool {
 	return true
 }
 
-// Reserve returns a reservation that cannot take from the budget if Full is set.
+// Reserve returns a reservation whose budget is empty if l.BudgetExhausted is
+// set, and unlimited otherwise.
 func (l *FakeCallbacks) Reserve() *filter.Reservation {
 	return filter.NewReservation(fakeBudget{exhausted: l.BudgetExhausted})
 }
@@ -127,13 +140,15 @@ type fakeBudget struct{ exhausted bool }
 func (b fakeBudget) Hold(int64) bool { return !b.exhausted }
 func (fakeBudget) Release(int64)     {}
 
-// Wait adds to Slept.
+// Wait adds d to l.TotalWait without sleeping. It returns false if l.Aborted is
+// set.
 func (l *FakeCallbacks) Wait(d time.Duration) bool {
 	l.TotalWait += d
 	return !l.Aborted
 }
 
-// OnGone calls f when Leaves is closed.
+// OnAbort calls f when l.Abort is closed. It returns false if l.Aborted is set
+// and f is not nil.
 func (l *FakeCallbacks) OnAbort(f func()) bool {
 	if f != nil && l.Abort != nil && !l.Aborted {
 		go func() { <-l.Abort; f() }()
@@ -141,14 +156,15 @@ func (l *FakeCallbacks) OnAbort(f func()) bool {
 	return !l.Aborted || f == nil
 }
 
-// Interrupt does nothing: nobody waits for an endpoint.
+// Interrupt does nothing, because there is no upstream request to abort.
 func (l *FakeCallbacks) Interrupt() {}
 
-// Trace does nothing.
+// InjectTrace does nothing.
 func (l *FakeCallbacks) InjectTrace(*message.Head) {}
 
-// Pass sends pieces of a body through those that filters have named since the last call, and returns what comes out: in one text, and the
-// trailers. trailers may be nil.
+// RunBodyFilters passes chunks through the body filters that were added since
+// the last call, and returns their concatenated output. The filters may modify
+// trailers, which may be nil.
 func RunBodyFilters(x *filter.Exchange, trailers *header.Fields, chunks ...string) (string, error) {
 	l := CallbacksOf(x)
 	bodies := l.BodyFilters

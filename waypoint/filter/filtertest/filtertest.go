@@ -1,6 +1,4 @@
-// Package filtertest makes exchanges for the tests of filters.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// Package filtertest builds exchanges for filter tests.
 package filtertest
 
 import (
@@ -17,10 +15,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// Principal is the client's identity in exchanges that New makes.
+// Principal is the client's identity in the exchanges that [New] returns.
 const Principal = "spiffe://cluster.local/ns/shop/sa/web"
 
-// New makes an exchange inside a tunnel: a request from 10.0.0.1 to 10.96.0.10:80, with headers as "name: value" lines.
+// New returns an exchange for a tunneled request from 10.0.0.1 to
+// 10.96.0.10:80. Each header has the form "name: value".
 func New(method, path string, headers ...string) *filter.Exchange {
 	c := &filter.Conn{
 		ID:    7,
@@ -31,7 +30,7 @@ func New(method, path string, headers ...string) *filter.Exchange {
 	return NewOnConn(c, method, path, headers...)
 }
 
-// On makes an exchange on a connection.
+// NewOnConn is like [New], but returns an exchange on the connection c.
 func NewOnConn(c *filter.Conn, method, path string, headers ...string) *filter.Exchange {
 	h := &message.Head{Method: method, Path: path, Authority: "shop.example", Scheme: "http"}
 	for _, line := range headers {
@@ -62,10 +61,11 @@ type exchangeFilterState struct{ x *filter.Exchange }
 func (s exchangeFilterState) Plain(key string) (string, bool)     { return s.x.FilterState(key) }
 func (s exchangeFilterState) Field(string, string) (string, bool) { return "", false }
 
-// Route makes config the per-route configuration of every filter.
+// SetPerRoute makes config the per-route configuration of every filter in x.
 func SetPerRoute(x *filter.Exchange, config any) { CallbacksOf(x).PerRouteConfig = config }
 
-// Parse reads a message from protobuf JSON.
+// ParseJSON unmarshals protobuf JSON into m and returns m. It fails the test on
+// error.
 func ParseJSON[M proto.Message](t testing.TB, m M, json string) M {
 	t.Helper()
 	if err := protojson.Unmarshal([]byte(json), m); err != nil {
@@ -74,7 +74,7 @@ func ParseJSON[M proto.Message](t testing.TB, m M, json string) M {
 	return m
 }
 
-// Build compiles a filter, which must work.
+// MustCompile compiles a filter with c. It fails the test on error.
 func MustCompile[F any](t testing.TB, c filter.Compiler[F], name string, config proto.Message) F {
 	t.Helper()
 	f, err := c.New(name, config)
@@ -84,7 +84,8 @@ func MustCompile[F any](t testing.TB, c filter.Compiler[F], name string, config 
 	return f
 }
 
-// Notes are what a filter leaves out.
+// Notes returns the notes of f about ignored settings, or nil if f is not a
+// [filter.NoteReporter].
 func Notes(f any) []string {
 	if n, ok := f.(filter.NoteReporter); ok {
 		return n.Notes()

@@ -6,9 +6,11 @@ import (
 	"slices"
 )
 
-// Left names the fields of an object, by a pointer to it, that still have something of the request that it was used for. Whoever puts objects into a pool tests with it
-// that the next request finds none of that, also in fields that are added later. A slice may keep its memory, if that is cleared. kept are fields that stay on
-// purpose.
+// DirtyFields returns the fields of the struct that object points to which
+// still hold data from a previous request. Tests use it to verify that a pooled
+// object leaks nothing to the next request, including through fields that are
+// added later. An empty slice may keep its capacity if all its elements are
+// zero. Fields named in ignored are not checked.
 func DirtyFields(object any, ignored ...string) (fields []string) {
 	v := reflect.ValueOf(object).Elem()
 	for i := range v.NumField() {

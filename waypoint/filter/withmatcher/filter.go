@@ -2,12 +2,9 @@
 // each request whether a filter is skipped, or which filters a composite filter
 // runs.
 //
-// The choice is made once, when the request reaches the filter, and also applies
-// to the response. A matcher that reads anything but the request and its
-// connection is a compile error, so the chain fails closed.
-//
-// It is internal to the proxy and may change in any release; see
-// docs/reference/compatibility.md.
+// The choice is made once, when the request reaches the filter, and also
+// applies to the response. A matcher that reads anything but the request and
+// its connection is a compile error, so the chain fails closed.
 package withmatcher
 
 import (
@@ -19,7 +16,8 @@ import (
 
 // An Action is the result of a match.
 type Action struct {
-	// Filters run in place of the default ones. The list is empty for SkipFilter.
+	// Filters run in place of the default ones. The list is empty for
+	// SkipFilter.
 	Filters []filter.HTTP
 	// Unsampled is the fraction of matching requests, from 0 to 1, for which no
 	// filter runs.
@@ -29,15 +27,16 @@ type Action struct {
 // A Filter runs the filters that its matcher selects.
 type Filter struct {
 	filter.Named
-	// Matcher may be nil. A route can replace it with a *Matcher as its per-route
-	// configuration.
+	// Matcher may be nil. A route can replace it with a *Matcher as its
+	// per-route configuration.
 	Matcher *Matcher
-	// Default runs if nothing matches. It has the wrapped filter, or no filter if
-	// that is a composite.
+	// Default runs if nothing matches. It has the wrapped filter, or no filter
+	// if that is a composite.
 	Default Action
 }
 
-// selection is the part of an Action's filters that a request has reached.
+// A selection holds the filters that the matcher selected for a request, and
+// the number of them that have run.
 type selection struct {
 	filters  []filter.HTTP
 	ranCount int
@@ -48,7 +47,7 @@ func (f *Filter) selectFilters(x *filter.Exchange) *selection {
 	if action == nil {
 		action = &f.Default
 	}
-	if action.Unsampled > 0 && rand.Float64() < action.Unsampled { //nolint:gosec // Sampling needs no secrecy.
+	if action.Unsampled > 0 && rand.Float64() < action.Unsampled { // Sampling needs no secrecy.
 		return &selection{}
 	}
 	return &selection{filters: action.Filters}
@@ -74,7 +73,7 @@ func (f *Filter) Response(x *filter.Exchange) {
 	}
 }
 
-// ResponseAlone implements [filter.Bystander].
+// OnLocalReply implements [filter.LocalReplyObserver].
 func (f *Filter) OnLocalReply(x *filter.Exchange) { f.selectFilters(x).respond(x) }
 
 // respond passes the response through the filters in reverse order.
@@ -93,7 +92,8 @@ func (s *selection) respond(x *filter.Exchange) {
 
 // Finish implements [filter.Finisher].
 func (f *Filter) Finish(x *filter.Exchange) {
-	filters := f.Default.Filters // The request may not have reached the matcher.
+	// The request may not have reached the matcher.
+	filters := f.Default.Filters
 	if s, ok := x.Local(f).(*selection); ok {
 		filters = s.filters
 	}
@@ -113,7 +113,7 @@ func (f *Filter) Filters() []filter.HTTP {
 	return slices.Concat(f.Default.Filters, f.Matcher.filters)
 }
 
-// Policies implements [filter.Enforcer].
+// Policies implements [filter.PolicyEnforcer].
 func (f *Filter) Policies() (names []string) {
 	for _, inner := range f.Filters() {
 		if e, ok := inner.(filter.PolicyEnforcer); ok {

@@ -56,7 +56,7 @@ type compiler struct {
 	filters       []filter.HTTP
 }
 
-// firstOf returns a node that tries the given nodes in order.
+// firstMatch returns a node that tries the given nodes in order.
 func firstMatch(nodes []node) node {
 	return func(x *filter.Exchange) *Action {
 		for _, n := range nodes {

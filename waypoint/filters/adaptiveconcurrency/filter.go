@@ -1,13 +1,19 @@
-// Package adaptiveconcurrency bounds the requests that a service has at a time by how long it takes for them.
+// Package adaptiveconcurrency implements Envoy's adaptive concurrency filter,
+// which limits the number of concurrent requests to a service based on their
+// latency.
 //
-// What it does: now and then it lets few requests through and notes how long they take: that is how quick the service can be. When requests take longer than
-// that, there are more than the service can do at once, and the limit falls; otherwise it grows. What is above the limit gets 503.
+// The filter periodically lowers concurrency to a minimum and measures the
+// latency, which gives the service's minimum round-trip time (minRTT). If later
+// requests take longer than that, the service is overloaded and the limit
+// falls. Otherwise the limit grows.
 //
-// Configured by: envoy.extensions.filters.http.adaptive_concurrency.v3.AdaptiveConcurrency. Refuses: nothing that Envoy takes.
-// Writes: 503, or the status that is configured, with details reached_concurrency_limit; counter
+// The filter is configured by
+// envoy.extensions.filters.http.adaptive_concurrency.v3.AdaptiveConcurrency and
+// accepts every configuration that Envoy accepts.
+//
+// A request above the limit gets 503, or the configured status, with the
+// details reached_concurrency_limit. It is counted in
 // http.<prefix>.adaptive_concurrency.gradient_controller.rq_blocked.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package adaptiveconcurrency
 
 import (
@@ -24,7 +30,8 @@ import (
 	adaptivev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/adaptive_concurrency/v3"
 )
 
-// HTTP returns the compiler.
+// HTTP returns the filter's compiler. The filter registers its counters in
+// stats.
 func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
 	return filter.NewStatsCompiler(
 		func(base string, name filter.Named, c *adaptivev3.AdaptiveConcurrency) (filter.HTTP, error) {
@@ -84,7 +91,8 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	return filter.Continue
 }
 
-// Finish notes how long a request took that has got its answer.
+// Finish releases the request's concurrency slot. If the request received a
+// response, Finish also records its latency.
 func (f *httpFilter) Finish(x *filter.Exchange) {
 	if start, ok := x.Local(f).(time.Time); ok {
 		x.SetLocal(f, nil)

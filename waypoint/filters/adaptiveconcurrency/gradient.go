@@ -8,35 +8,44 @@ import (
 	"time"
 )
 
-// parameters of the gradient. Shares are between 0 and 1.
+// A gradientConfig holds the parameters of a [gradientController]. The fields
+// jitter, latencyBuffer and quantile are fractions between 0 and 1.
 type gradientConfig struct {
-	minRTTInterval   time.Duration // between two measurements of how quick the service can be; 0: never
-	fixedMinRTT      time.Duration // that time, if it is not measured
-	minRTTSamples    int           // of a measurement
-	jitter           float64       // by which every differs, so that proxies do not measure at once
-	probeConcurrency float64       // requests at a time while it is measured
-	latencyBuffer    float64       // by how much requests may take longer
-	updateInterval   time.Duration // between two changes of the limit
-	quantile         float64       // of the samples that counts
+	// minRTTInterval is the time between two measurements of the minimum
+	// round-trip time (minRTT). Zero disables measuring.
+	minRTTInterval time.Duration
+	fixedMinRTT    time.Duration // minRTT to use if it is not measured
+	minRTTSamples  int           // requests per minRTT measurement
+	// jitter is the largest fraction by which minRTTInterval is randomly
+	// extended, so that proxies do not all measure at the same time.
+	jitter           float64
+	probeConcurrency float64       // concurrency limit while measuring
+	latencyBuffer    float64       // tolerated latency increase over minRTT
+	updateInterval   time.Duration // time between two limit updates
+	quantile         float64       // quantile that summarizes the samples
 	minLimit         float64
 	maxLimit         float64
 }
 
-// gradient is the limit. Nothing runs in the background: whoever comes or goes looks at the clock.
+// A gradientController computes and enforces the concurrency limit. It has no
+// background goroutine. Instead, it checks for due updates whenever a request
+// starts or finishes.
 type gradientController struct {
 	gradientConfig
 
-	mu              sync.Mutex
-	limit           float64
-	inFlight        float64
-	latencies       []time.Duration // samples since the last change, or of the measurement
-	sampleStart     time.Time       // requests from before do not count
-	nextUpdate      time.Time       // change of the limit
-	nextMeasurement time.Time       // when the next measurement begins
+	mu       sync.Mutex
+	limit    float64
+	inFlight float64
+	// latencies holds the samples taken since the last limit update, or during
+	// the current measurement.
+	latencies       []time.Duration
+	sampleStart     time.Time // requests started earlier are not sampled
+	nextUpdate      time.Time // time of the next limit update
+	nextMeasurement time.Time // start of the next minRTT measurement
 	measuring       bool
-	savedLimit      float64       // the limit before the measurement
-	minRTT          time.Duration // how long a request takes when there are few
-	updatesAtMin    int           // how often the limit has been the least, one time after the other
+	savedLimit      float64       // limit to restore after the measurement
+	minRTT          time.Duration // latency at minimal concurrency
+	updatesAtMin    int           // consecutive updates that kept minLimit
 }
 
 func newGradientController(p gradientConfig, now time.Time) *gradientController {
@@ -50,13 +59,15 @@ func newGradientController(p gradientConfig, now time.Time) *gradientController 
 	return g
 }
 
-// begin begins a measurement.
+// startMeasurement starts measuring minRTT. It saves the current limit and
+// lowers it to probeConcurrency.
 func (g *gradientController) startMeasurement(now time.Time) {
 	g.measuring, g.savedLimit, g.limit, g.latencies, g.sampleStart = true, g.limit, g.probeConcurrency,
 		g.latencies[:0], now
 }
 
-// enter tells whether there is room for another request.
+// tryAcquire takes a concurrency slot for a request. It returns false if the
+// limit has been reached.
 func (g *gradientController) tryAcquire(now time.Time) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -68,7 +79,8 @@ func (g *gradientController) tryAcquire(now time.Time) bool {
 	return true
 }
 
-// leave ends a request. answered: how long it took tells something.
+// release frees the concurrency slot of a request that began at start. The
+// request's latency is sampled only if responded is true.
 func (g *gradientController) release(start, now time.Time, responded bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -89,10 +101,12 @@ func (g *gradientController) release(start, now time.Time, responded bool) {
 	g.advance(now)
 }
 
-// maxSamples is how many samples are kept between two changes: more say nothing new.
+// maxSamples is the number of latency samples kept between two limit updates.
+// More samples would not improve the estimate.
 const maxSamples = 10_000
 
-// turn changes the limit if it is time for that, or begins a measurement.
+// advance starts a minRTT measurement or updates the limit, if either is due at
+// now.
 func (g *gradientController) advance(now time.Time) {
 	switch {
 	case g.measuring:
@@ -106,7 +120,8 @@ func (g *gradientController) advance(now time.Time) {
 	}
 }
 
-// sample is what requests took since the last time, by the quantile.
+// drainQuantile returns the configured quantile of the collected latencies and
+// discards the samples.
 func (g *gradientController) drainQuantile() time.Duration {
 	slices.Sort(g.latencies)
 	d := g.latencies[min(int(g.quantile*float64(len(g.latencies))), len(g.latencies)-1)]
@@ -114,7 +129,8 @@ func (g *gradientController) drainQuantile() time.Duration {
 	return max(d, time.Microsecond)
 }
 
-// change is Envoy's formula: the limit follows how much longer requests take than they could, and has some room for bursts.
+// updateLimit applies Envoy's gradient formula. It scales the limit by the
+// ratio of minRTT to the sampled latency and adds headroom for bursts.
 func (g *gradientController) updateLimit(now time.Time, latency time.Duration) {
 	slope := min(max(float64(g.minRTT)*(1+g.latencyBuffer)/float64(latency), 0.5), 2)
 	limit := g.limit * slope
@@ -125,11 +141,13 @@ func (g *gradientController) updateLimit(now time.Time, latency time.Duration) {
 		g.updatesAtMin = 0
 	}
 	g.limit = limit
-	if g.updatesAtMin >= maxUpdatesAtMin && g.minRTTInterval > 0 { // the measurement may have been wrong
+	// The measured minRTT may be wrong.
+	if g.updatesAtMin >= maxUpdatesAtMin && g.minRTTInterval > 0 {
 		g.updatesAtMin = 0
 		g.startMeasurement(now)
 	}
 }
 
-// stuck is how often the limit is the least before the service is measured again.
+// maxUpdatesAtMin is the number of consecutive updates that may leave the limit
+// at its minimum before minRTT is measured again.
 const maxUpdatesAtMin = 5

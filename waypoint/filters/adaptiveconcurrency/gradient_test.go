@@ -15,7 +15,9 @@ import (
 const filterConfig = `{"gradient_controller_config":{"concurrency_limit_params":{"concurrency_update_interval":"0.1s","max_concurrency_limit":100},
 	"min_rtt_calc_params":{"interval":"60s","request_count":10,"min_concurrency":4}}}`
 
-// A service does ten requests at a time in 10 ms each, and others wait. The limit finds out, and what is above it is refused.
+// TestLimitConvergesToServiceCapacity simulates a service that handles ten
+// concurrent requests in 10 ms each and queues the rest. It verifies that the
+// limit settles near that capacity and that excess requests are rejected.
 func TestLimitConvergesToServiceCapacity(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := MustCompile(t, HTTP(metrics.NewStats()), "a",
@@ -41,7 +43,9 @@ func TestLimitConvergesToServiceCapacity(t *testing.T) {
 			}()
 			synctest.Wait()
 		}
-		for range 1000 { // ten seconds with 2000 requests each, of which the service can do 1000
+		// The loop offers 2,000 requests per second for ten seconds. The
+		// service can handle 1,000 per second.
+		for range 1000 {
 			for range 20 {
 				request()
 			}
@@ -62,7 +66,8 @@ func TestLimitConvergesToServiceCapacity(t *testing.T) {
 	})
 }
 
-// Above nothing else than the configured limits does a quick service have one.
+// TestFastServiceReachesMaxLimit verifies that only the configured maximum
+// limits a service whose latency stays low.
 func TestFastServiceReachesMaxLimit(t *testing.T) {
 	now := time.Unix(1, 0)
 	g := newGradientController(gradientConfig{

@@ -1,16 +1,22 @@
-// Package admissioncontrol refuses a part of the requests of a service that fails.
+// Package admissioncontrol implements Envoy's admission control filter, which
+// rejects a percentage of the requests to a failing service.
 //
-// What it does: counts the requests of the last seconds and how many of them went well. When too few did, it answers some of the next ones with 503, the more
-// the fewer went well, so that the service can recover:
+// The filter counts requests and successes in a sliding window. If the success
+// rate is too low, it rejects new requests at random so that the service can
+// recover. The lower the success rate, the higher the probability:
 //
 //	probability = min(limit, ((requests - successes/threshold) / (requests + 1)) ^ (1/aggression))
 //
-// Configured by: envoy.extensions.filters.http.admission_control.v3.AdmissionControl. Refuses: nothing that Envoy takes.
-// Writes: 503 with details denied_by_admission_control; counters http.<prefix>.admission_control.rq_rejected, rq_success, rq_failure.
+// Envoy keeps a window per worker thread, whereas this filter keeps a single
+// window.
 //
-// Envoy counts for each of its threads; there is one count here.
+// The filter is configured by
+// envoy.extensions.filters.http.admission_control.v3.AdmissionControl and
+// accepts every configuration that Envoy accepts.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// A rejected request gets 503 with the details denied_by_admission_control. The
+// counters are http.<prefix>.admission_control.rq_rejected, rq_success and
+// rq_failure.
 package admissioncontrol
 
 import (
@@ -33,7 +39,8 @@ import (
 	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 )
 
-// HTTP returns the compiler.
+// HTTP returns the filter's compiler. The filter registers its counters in
+// stats.
 func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
 	return filter.NewStatsCompiler(
 		func(base string, name filter.Named, c *admissionv3.AdmissionControl) (filter.HTTP, error) {
@@ -41,23 +48,26 @@ func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
 		})
 }
 
-// Envoy's defaults.
+// These defaults are the same as Envoy's.
 const (
 	defaultWindow         = 30 * time.Second
 	defaultThreshold      = 0.95
 	defaultMaxProbability = 0.8
 )
 
-// goodGRPC are the statuses that fewer requests would not change, by default.
+// defaultGRPCSuccessCodes lists the gRPC status codes that count as successes
+// by default, because sending fewer requests would not change them.
 var defaultGRPCSuccessCodes = []uint32{0, 1, 2, 3, 5, 6, 7, 9, 11, 12, 16}
 
 type httpFilter struct {
 	filter.Named
-	disabled                              bool
-	httpSuccessRanges                     []*typev3.Int32Range // statuses that are successes; none: those below 500
+	disabled bool
+	// httpSuccessRanges lists the HTTP statuses that count as successes. If it
+	// is empty, every status below 500 is a success.
+	httpSuccessRanges                     []*typev3.Int32Range
 	grpcSuccessCodes                      []uint32
 	aggression, threshold, maxProbability float64
-	rpsThreshold                          uint32 // fewer requests a second are never refused
+	rpsThreshold                          uint32 // below this rate, nothing is rejected
 	history                               slidingWindow
 
 	rejected, succeeded, failed *metrics.Counter
@@ -83,7 +93,7 @@ func compile(
 		f.grpcSuccessCodes = defaultGRPCSuccessCodes
 	}
 	if p := c.GetSrThreshold(); p != nil {
-		if f.threshold = p.GetDefaultValue().GetValue() / 100; f.threshold < 0.01 { // as Envoy
+		if f.threshold = p.GetDefaultValue().GetValue() / 100; f.threshold < 0.01 { // as in Envoy
 			return nil, fmt.Errorf("sr_threshold: must be at least 1%%")
 		}
 	}
@@ -108,7 +118,9 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	return filter.Continue
 }
 
-// probability is how likely the next request is refused.
+// rejectionProbability returns the probability of rejecting the next request,
+// given the numbers of requests and successes observed over the given number of
+// seconds.
 func (f *httpFilter) rejectionProbability(requests, successes float64, seconds float64) float64 {
 	if requests == 0 || f.rpsThreshold > 0 && requests/max(seconds, 1) < float64(f.rpsThreshold) {
 		return 0
@@ -120,7 +132,9 @@ func (f *httpFilter) rejectionProbability(requests, successes float64, seconds f
 	return min(math.Pow(p, 1/f.aggression), f.maxProbability)
 }
 
-// Finish counts how a request ended that was let through. One that got no answer says nothing of the service.
+// Finish records the outcome of a request that the filter admitted. It ignores
+// a request without a response, which carries no information about the
+// service's health.
 func (f *httpFilter) Finish(x *filter.Exchange) {
 	if x.Local(f) == nil {
 		return
@@ -141,7 +155,8 @@ func (f *httpFilter) Finish(x *filter.Exchange) {
 
 func (f *httpFilter) isSuccess(r *telemetry.Record) bool {
 	if code, ok := r.GRPCStatus.Code(); ok && r.GRPC {
-		return code >= 0 && slices.Contains(f.grpcSuccessCodes, uint32(code)) //nolint:gosec // see before
+		// code is not negative.
+		return code >= 0 && slices.Contains(f.grpcSuccessCodes, uint32(code))
 	}
 	if len(f.httpSuccessRanges) == 0 {
 		return r.ResponseCode < http.StatusInternalServerError
@@ -151,12 +166,12 @@ func (f *httpFilter) isSuccess(r *telemetry.Record) bool {
 	})
 }
 
-// history counts the requests of the last seconds.
+// A slidingWindow counts recent requests and successes in one-second buckets.
 type slidingWindow struct {
 	window time.Duration
 
 	mu      sync.Mutex
-	buckets []windowBucket // with requests, in their order
+	buckets []windowBucket // non-empty buckets, oldest first
 }
 
 type windowBucket struct {
@@ -179,7 +194,7 @@ func (h *slidingWindow) add(now time.Time, success bool) {
 	}
 }
 
-// forget drops what is older than the window.
+// dropExpired removes the buckets that are older than the window.
 func (h *slidingWindow) dropExpired(now time.Time) {
 	old := 0
 	for old < len(h.buckets) && now.Sub(h.buckets[old].start) >= h.window {
@@ -188,7 +203,8 @@ func (h *slidingWindow) dropExpired(now time.Time) {
 	h.buckets = append(h.buckets[:0], h.buckets[old:]...)
 }
 
-// counts are those of the window, and how long ago the first of them was, in seconds.
+// counts returns the numbers of requests and successes in the window, and the
+// age of the oldest bucket in whole seconds.
 func (h *slidingWindow) counts(now time.Time) (requests, successes, age float64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -21,7 +21,8 @@ func buildFilter(t *testing.T, config string) *httpFilter {
 	return MustCompile(t, HTTP(metrics.NewStats()), "a", c).(*httpFilter)
 }
 
-// What is refused of a service whose last requests went so well, by Envoy's formula.
+// TestRejectionProbability verifies that the rejection probability follows
+// Envoy's formula for various success rates.
 func TestRejectionProbability(t *testing.T) {
 	for _, c := range []struct {
 		config              string
@@ -46,7 +47,9 @@ func TestRejectionProbability(t *testing.T) {
 	}
 }
 
-// A service fails, and a part of its requests is refused, until the bad ones are forgotten.
+// TestRejectsUntilFailuresExpire verifies that some requests to a failing
+// service are rejected, and that rejections stop when the failures leave the
+// sampling window.
 func TestRejectsUntilFailuresExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := buildFilter(t, `{"sampling_window":"10s"}`)

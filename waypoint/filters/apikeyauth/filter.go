@@ -1,14 +1,18 @@
-// Package apikeyauth asks for a key that a client has been given.
+// Package apikeyauth implements Envoy's API key authentication filter.
 //
-// What it does: looks for the key in headers, query parameters and cookies, in the configured order, and answers 401 to a request without one that is known, or 403 where the
-// route is for other clients.
+// The filter looks for the key in headers, query parameters and cookies, in the
+// configured order. A request without a known key gets 401. A request from a
+// client that the route does not allow gets 403.
 //
-// Configured by: envoy.extensions.filters.http.api_key_auth.v3.ApiKeyAuth, and ApiKeyAuthPerRoute at routes: all fields. Refuses: a key that is there twice, a source that
-// names no place.
+// The filter is configured by
+// envoy.extensions.filters.http.api_key_auth.v3.ApiKeyAuth, and per route by
+// ApiKeyAuthPerRoute. All fields are supported. The proxy fails closed on a
+// duplicate key, and on a key source without a header, query parameter or
+// cookie.
 //
-// Writes: the client's name into the header that forwarding names, and takes the key off the request if that is wanted; counters http.<prefix>.api_key_auth.*.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// As configured in forwarding, the filter writes the client's name to a request
+// header and removes the key from the request. Its counters are
+// http.<prefix>.api_key_auth.*.
 package apikeyauth
 
 import (
@@ -29,7 +33,8 @@ import (
 	keyv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/api_key_auth/v3"
 )
 
-// HTTP returns the compiler.
+// HTTP returns the filter's compiler. The filter registers its counters in
+// stats.
 func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
 	out := filter.NewStatsCompiler(func(base string, name filter.Named, c *keyv3.ApiKeyAuth) (filter.HTTP, error) {
 		s, err := compile(c.GetCredentials(), c.GetKeySources(), c.GetForwarding())
@@ -43,12 +48,15 @@ func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
 	})
 }
 
-// settings are those of the filter, or what a route puts in their place: nil is nothing.
+// settings holds the compiled configuration of the filter or of a route. A nil
+// field in a route's settings leaves the filter's value in effect.
 type settings struct {
-	clients        map[[sha256.Size]byte]string // names by their keys' hashes: how long a look takes tells nothing of the keys
+	// clients maps the SHA-256 hash of each API key to the client's name.
+	// Hashing prevents the lookup time from revealing anything about the keys.
+	clients        map[[sha256.Size]byte]string
 	keySources     []*keyv3.KeySource
 	forwarding     *keyv3.Forwarding
-	allowedClients []string // clients that the route is for; none: all
+	allowedClients []string // if empty, the route allows all clients
 }
 
 func compile(

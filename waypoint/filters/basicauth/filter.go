@@ -1,20 +1,27 @@
-// Package basicauth asks for a user's name and password (RFC 7617).
+// Package basicauth implements Envoy's filter for HTTP Basic authentication
+// (RFC 7617).
 //
-// What it does: compares the credentials of a request with a list in the format of htpasswd, and answers 401 to one that has none or wrong ones.
+// The filter checks a request's credentials against a user list in htpasswd
+// format. A request with missing or wrong credentials gets 401 with a
+// WWW-Authenticate header.
 //
-// Configured by: envoy.extensions.filters.http.basic_auth.v3.BasicAuth, all fields; at routes envoy.extensions.filters.http.basic_auth.v3.BasicAuthPerRoute, its own
-// users and realm.
-// Refuses: what Envoy refuses of a list: hashes that are not {SHA}, a user twice, an empty name; and users from a file, which only Envoy's container has.
+// The filter is configured by
+// envoy.extensions.filters.http.basic_auth.v3.BasicAuth, and all fields are
+// supported. BasicAuthPerRoute gives a route separate users and a separate
+// realm. The proxy fails closed on a list that Envoy rejects, that is, one with
+// a hash other than {SHA}, a duplicate user or an empty name. It also fails
+// closed if the list is in a file, because that file exists only in Envoy's
+// container.
 //
-// Writes: the name of the user into the header that forward_username_header names, and with emit_dynamic_metadata into the metadata, under the filter's name; a 401 with
-// WWW-Authenticate; counters http.basic_auth.allowed and denied.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// The filter writes the user name to the header named by
+// forward_username_header. With emit_dynamic_metadata, it also writes the user
+// name to the dynamic metadata under the filter's name. Its counters are
+// http.basic_auth.allowed and http.basic_auth.denied.
 package basicauth
 
 import (
 	"cmp"
-	"crypto/sha1" //nolint:gosec // the format of the list
+	"crypto/sha1" // required by the htpasswd format
 	"crypto/subtle"
 	"encoding/base64"
 	"errors"
@@ -31,7 +38,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
 )
 
-// HTTP returns the compiler. Counters go to stats.
+// HTTP returns the filter's compiler. The filter registers its counters in
+// stats.
 func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
 	out := filter.NewCompiler(func(name filter.Named, c *basicv3.BasicAuth) (filter.HTTP, error) {
 		if c.GetAllowMissing() && !c.GetEmitDynamicMetadata() {
@@ -50,13 +58,13 @@ func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
 	})
 }
 
-// users are who may pass.
+// A userList holds the credentials of the users that may authenticate.
 type userList struct {
-	hashes map[string]string // of passwords, by name: SHA-1 in base64
-	realm  string            // "" is the address that was asked for
+	hashes map[string]string // base64 SHA-1 of each user's password
+	realm  string            // if empty, the request URL is used
 }
 
-// newUsers reads a list as htpasswd -s writes it.
+// parseUserList parses a user list in the format that htpasswd -s writes.
 func parseUserList(source *corev3.DataSource, realm string) (*userList, error) {
 	list, err := callout.InlineData(source)
 	if err != nil {
@@ -87,7 +95,7 @@ func parseUserList(source *corev3.DataSource, realm string) (*userList, error) {
 
 type httpFilter struct {
 	filter.Named
-	usernameHeader, authHeader string // headers
+	usernameHeader, authHeader string // header names
 	allowMissing               bool
 	emitMetadata               bool
 	users                      *userList
@@ -99,7 +107,9 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if routeUsers, ok := x.PerRoute(f.Name()).(*userList); ok {
 		list = &userList{routeUsers.hashes, cmp.Or(routeUsers.realm, f.users.realm)}
 	}
-	credentials, present := x.Request.Joined(f.authHeader) // of two lines the endpoint might believe the other one
+	// Repeated headers are joined, because the upstream might otherwise trust a
+	// value that was not checked.
+	credentials, present := x.Request.Joined(f.authHeader)
 	encoded, basic := strings.CutPrefix(credentials, "Basic ")
 	if (!present || !basic) && f.allowMissing {
 		return filter.Continue
@@ -129,12 +139,13 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 }
 
 func (u *userList) verifyPassword(name, password string) bool {
-	sum := sha1.Sum([]byte(password)) //nolint:gosec // the format of the list
+	sum := sha1.Sum([]byte(password)) // required by the htpasswd format
 	want, ok := u.hashes[name]
 	return subtle.ConstantTimeCompare([]byte(base64.StdEncoding.EncodeToString(sum[:])), []byte(want)) == 1 && ok
 }
 
-// longestRealm is how much of an address is a realm. It is Envoy's.
+// maxRealmPathLen is the number of bytes of the request path that are included
+// in the default realm. Envoy uses the same limit.
 const maxRealmPathLen = 256
 
 func (f *httpFilter) deny(x *filter.Exchange, list *userList, reason, details string) filter.Action {
@@ -144,7 +155,8 @@ func (f *httpFilter) deny(x *filter.Exchange, list *userList, reason, details st
 		path := x.Request.Path
 		realm = x.Request.Scheme + "://" + x.Request.Authority + path[:min(len(path), maxRealmPathLen)]
 	}
-	realm = strings.ReplaceAll(strings.ReplaceAll(realm, `\`, `\\`), `"`, `\"`) // a quote would end it
+	// A quote would end the realm.
+	realm = strings.ReplaceAll(strings.ReplaceAll(realm, `\`, `\\`), `"`, `\"`)
 	return x.Reply(filter.Reply{
 		Status: http.StatusUnauthorized, Body: "User authentication failed. " + reason, Details: details,
 		Cause: failures.BadRequest, Reason: reason,

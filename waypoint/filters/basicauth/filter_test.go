@@ -13,7 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 )
 
-// ann's password is secret, and bob's is empty.
+// htpasswd is a user list in which ann has the password "secret" and bob has an
+// empty password.
 const htpasswd = "# the team\nann:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=\r\n\nbob:{SHA}2jmj7l5rSw0yVb/vlWAYkK/YBwk=\n"
 
 func inlineSource(s string) *corev3.DataSource {
@@ -27,7 +28,7 @@ func TestCredentials(t *testing.T) {
 	for _, c := range []struct {
 		name, authorization string
 		change              func(*basicv3.BasicAuth)
-		user                string // "" is refused
+		user                string // empty if the request is denied
 		details             string
 	}{
 		{name: "right ones", authorization: basicAuthHeader("ann:secret"), user: "ann"},
@@ -72,7 +73,9 @@ func TestCredentials(t *testing.T) {
 	}
 }
 
-// A request without credentials passes where another filter may know its client; one with wrong ones does not.
+// TestAllowMissing verifies that allow_missing admits a request without Basic
+// credentials, which another filter may authenticate, but still denies wrong
+// credentials.
 func TestAllowMissing(t *testing.T) {
 	f := filtertest.MustCompile(t, HTTP(metrics.NewStats()), "basic", &basicv3.BasicAuth{
 		Users: inlineSource(htpasswd), AllowMissing: true, EmitDynamicMetadata: true,
@@ -108,7 +111,9 @@ func TestUserListValidation(t *testing.T) {
 	}
 }
 
-// Good credentials do not take others past the filter, and a client's quotes do not end the realm.
+// TestRepeatedHeaderAndRealmEscaping verifies that a valid Authorization header
+// does not let a second, unchecked one through, and that quotes in the request
+// path cannot terminate the realm.
 func TestRepeatedHeaderAndRealmEscaping(t *testing.T) {
 	f := filtertest.MustCompile(t, HTTP(metrics.NewStats()), "basic", &basicv3.BasicAuth{Users: inlineSource(htpasswd)})
 	x := filtertest.New("GET", `/?a="\`, "authorization: "+basicAuthHeader("ann:secret"),

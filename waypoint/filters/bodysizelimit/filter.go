@@ -1,13 +1,14 @@
-// Package bodysizelimit bounds the bodies of requests without keeping them.
+// Package bodysizelimit implements Envoy's body size limit filter, which limits
+// request bodies without buffering them.
 //
-// What it does: answers 413 to a request that announces a body above the limit, and ends one whose body passes the limit on its way. Requests that become a
-// tunnel (Upgrade, CONNECT) pass: what follows them is no body.
+// A request whose Content-Length exceeds the limit gets 413 with the details
+// request_payload_too_large. A body of unknown length is counted as it streams,
+// and the request is terminated when it exceeds the limit. Upgrade and CONNECT
+// requests are exempt, because the data that follows them is not a body.
 //
-// Configured by: envoy.extensions.filters.http.body_size_limit.v3.BodySizeLimit, max_request_bytes. Refuses: nothing.
-//
-// Writes: a 413 with details request_payload_too_large.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// The filter is configured by max_request_bytes in
+// envoy.extensions.filters.http.body_size_limit.v3.BodySizeLimit. No setting
+// makes the proxy fail closed.
 package bodysizelimit
 
 import (
@@ -22,7 +23,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
-// HTTP returns the compiler.
+// HTTP returns the filter's compiler.
 func HTTP() filter.Compiler[filter.HTTP] {
 	return filter.NewCompiler(func(name filter.Named, c *limitv3.BodySizeLimit) (filter.HTTP, error) {
 		return &httpFilter{Named: name, maxBytes: c.GetMaxRequestBytes().GetValue()}, nil
@@ -41,7 +42,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	switch n, err := strconv.ParseUint(x.Request.Fields.Value(header.ContentLength), 10, 64); {
 	case err != nil:
 		x.AddBodyFilter(&limitedBody{f: f})
-	case n > f.maxBytes: // the codecs hold a body to the length that it announces
+	case n > f.maxBytes: // the codecs enforce Content-Length
 		return x.Reply(f.tooLargeReply("content length too large"))
 	}
 	return filter.Continue
@@ -54,13 +55,13 @@ func (f *httpFilter) tooLargeReply(body string) filter.Reply {
 	return r
 }
 
-// counted is a body whose length nobody knows.
+// A limitedBody enforces the size limit on a request body of unknown length.
 type limitedBody struct {
 	f        *httpFilter
 	received uint64
 }
 
-// Data implements [filter.Body].
+// Data implements [filter.BodyFilter].
 func (c *limitedBody) Data(p []byte, _ *header.Fields) ([]byte, error) {
 	if c.received += uint64(len(p)); c.received > c.f.maxBytes {
 		return nil, new(c.f.tooLargeReply("request too long"))

@@ -1,14 +1,16 @@
-// Package buffer bounds the bodies of requests.
+// Package buffer implements Envoy's buffer filter, which reads a request's
+// whole body before the request is forwarded.
 //
-// What it does: waits for a request's whole body before the request goes on, and answers 413 to one that is longer than allowed. A body that came in chunks leaves
-// with its content-length. Requests without a body, and those that become a tunnel (Upgrade, CONNECT), pass at once: what follows them is no body.
+// A request whose body exceeds the limit gets 413 with the details
+// request_payload_too_large. A body of unknown length is forwarded with a
+// Content-Length header. Requests without a body pass immediately. So do
+// Upgrade and CONNECT requests, because the data that follows them is not a
+// body.
 //
-// Configured by: envoy.extensions.filters.http.buffer.v3.Buffer, max_request_bytes; at routes envoy.extensions.filters.http.buffer.v3.BufferPerRoute,
-// disabled or another limit. Refuses: nothing.
-//
-// Writes: content-length; a 413 with details request_payload_too_large.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// The filter is configured by max_request_bytes in
+// envoy.extensions.filters.http.buffer.v3.Buffer. BufferPerRoute disables the
+// filter for a route or sets another limit. No setting makes the proxy fail
+// closed.
 package buffer
 
 import (
@@ -23,13 +25,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
-// limit is the longest body, in bytes.
+// A bodyLimit is the maximum size of a request body, in bytes.
 type bodyLimit int
 
-// off is the limit of routes that the filter leaves alone.
+// bufferingDisabled is the per-route limit of a route on which the filter is
+// disabled.
 const bufferingDisabled bodyLimit = -1
 
-// HTTP returns the compiler.
+// HTTP returns the filter's compiler.
 func HTTP() filter.Compiler[filter.HTTP] {
 	out := filter.NewCompiler(func(name filter.Named, c *bufferv3.Buffer) (filter.HTTP, error) {
 		return &httpFilter{Named: name, maxBytes: configuredLimit(c)}, nil
@@ -60,7 +63,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		return filter.Continue
 	}
 	x.SetBodyLimit(int(maxBytes))
-	body, complete, err := x.ReadBody(int(maxBytes) + 1) // one byte more tells a body that is too long
+	body, complete, err := x.ReadBody(int(maxBytes) + 1) // the extra byte detects an oversized body
 	switch {
 	case err != nil:
 		return filter.Abandon

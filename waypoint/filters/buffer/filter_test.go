@@ -15,11 +15,11 @@ func TestBuffersBodyUpToLimit(t *testing.T) {
 	wider := filtertest.ParseJSON(t, &bufferv3.BufferPerRoute{}, `{"buffer": {"max_request_bytes": 10}}`)
 	disabled := filtertest.ParseJSON(t, &bufferv3.BufferPerRoute{}, `{"disabled": true}`)
 	for _, c := range []struct {
-		name, body string // "" is none
+		name, body string // an empty body means no body
 		route      *bufferv3.BufferPerRoute
 		upgrade    string
 		status     int
-		length     string // what the endpoint gets as content-length
+		length     string // content-length sent upstream
 	}{
 		{name: "no body"},
 		{name: "a short one", body: "abc", length: "3"},

@@ -6,7 +6,9 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 )
 
-// A filter, or what a route has for it, is never made of a configuration of another kind: its chain has to refuse everybody instead.
+// TestWrongConfigTypeIsRejected verifies that no filter and no per-route
+// configuration compiles from a message of the wrong type. The chain must fail
+// closed instead.
 func TestWrongConfigTypeIsRejected(t *testing.T) {
 	r, _ := newTestRegistry()
 	foreign := &durationpb.Duration{Seconds: 1}

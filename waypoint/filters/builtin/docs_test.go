@@ -20,8 +20,8 @@ const (
 	generatedMark = "Do not edit below this line. -->\n"
 )
 
-// TestFiltersPage checks that the reference page lists exactly the filters in
-// the registry and the filters that the compiler skips.
+// TestFilterReferenceIsCurrent verifies that the reference page lists exactly
+// the filters in the registry and the filters that the compiler skips.
 func TestFilterReferenceIsCurrent(t *testing.T) {
 	page, err := os.ReadFile(filtersPage)
 	if err != nil {
@@ -34,7 +34,7 @@ func TestFilterReferenceIsCurrent(t *testing.T) {
 	want := filterTables()
 	if *update {
 		if err := os.WriteFile(filtersPage, []byte(intro+generatedMark+want),
-			0o644); err != nil { //nolint:gosec // The page is public.
+			0o644); err != nil { // The page is public.
 			t.Fatal(err)
 		}
 	} else if got != want {
@@ -95,8 +95,8 @@ func filterTables() string {
 	return b.String()
 }
 
-// networkNotes describes the network filters that are accepted but do less
-// than their name suggests.
+// networkNotes describes the network filters that are accepted but do less than
+// their name suggests.
 var networkNotes = map[string]string{
 	"mongo_proxy": "Traffic is forwarded unchanged. MongoDB commands are not counted, logged or delayed.",
 	"wasm": "Only the failure policy is supported. TCP plugins do not run, so connections are rejected " +

@@ -1,16 +1,17 @@
-// Package builtin lists the filters that this program has.
+// Package builtin provides the registry of the filters that are built into the
+// proxy.
 //
-// They are found by the type of their configuration, never by their name: a name is what the control plane likes it to be, and
-// several filters of a chain may have the same one. Only per-route configuration goes by name, as xDS has it.
+// Filters are looked up by the type of their configuration, never by name. The
+// control plane can choose any name, and several filters in a chain may share a
+// name. Only per-route configuration is looked up by name, as xDS specifies.
 //
-// What is not in the list makes the chain that holds it refuse everybody, so the list is also what can fail open: a filter
-// belongs here only when it does what its configuration says. Not here, on purpose, until they are:
+// A chain with a filter that is missing from the registry fails closed.
+// Registering a filter removes that protection, so add a filter only when it
+// fully implements its configuration. For this reason, redis_proxy, mysql_proxy
+// and other filters that change the data sent upstream are deliberately absent.
 //
-//   - redis_proxy, mysql_proxy and other filters that change what the backend gets.
-//
-// What cannot deny and is not here, such as a cache, is named in fields/fields.txt: its chain works without it.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// Unimplemented filters that cannot deny a request, such as a cache, are listed
+// in fields/fields.txt. Their chains work without them.
 package builtin
 
 import (
@@ -61,35 +62,44 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
-// Dependencies are what filters need of the rest of the program. Stats, Mesh and Peer are required.
+// Dependencies holds the parts of the proxy that filters use. Stats, Mesh and
+// Peer are required.
 type Dependencies struct {
-	// Stats and Mesh take the counters: Envoy's and Istio's.
+	// Stats holds the Envoy-style counters, and Mesh holds Istio's standard
+	// metrics.
 	Stats *metrics.Stats
 	Mesh  *metrics.Mesh
-	// Peer finds the workload that has an address, nil if none is known; see peermetadata.Options.
+	// Peer returns the workload with the given address, or nil if the address
+	// is unknown. See [peermetadata.Options].
 	Peer func(netip.Addr) *telemetry.Peer
 	// Network is the name of this proxy's network.
 	Network string
-	// Baggage is what this proxy says of itself; see peermetadata.Baggage.
+	// Baggage is the value of the baggage header that describes this proxy. See
+	// [peermetadata.Baggage].
 	Baggage string
-	// Audit takes the lines of audit loggers; see rbac.Options.
+	// Audit receives the output of RBAC audit loggers. See [rbac.Options].
 	Audit io.Writer
-	// Decisions and Denials are told what policy decides; see rbac.Options.
+	// Decisions and Denials record the results of authorization policies. See
+	// [rbac.Options].
 	Decisions *metrics.Decisions
 	Denials   *rbac.DenialLogger
-	// Format is what format strings take from the process.
+	// Format holds the process-wide options for compiling format strings.
 	Format format.Options
-	// Clusters lead to the services that filters ask; Node is what these know us by (node.cluster). Services is told which of these fail, and Log gets
-	// lines of scripts.
+	// Clusters provides connections to the external services that filters call.
+	// Node is the name by which those services know this proxy (node.cluster).
+	// Services tracks which of the services are failing. Log receives the log
+	// output of scripts.
 	Clusters *cluster.Manager
 	Node     string
 	Services *callout.OutageTracker
 	Log      *slog.Logger
-	// Budget limits the memory that filters hold; see proxy.Parts.
+	// Budget limits the memory that filters hold. See [deps.Deps].
 	Budget *h2.Budget
-	// Plugins is what Wasm plugins take from the process beyond what is here.
+	// Plugins holds the options for Wasm plugins that the other fields do not
+	// cover.
 	Plugins wasm.Options
-	// Compression are the compressor's libraries beside gzip and zstd; see compressor.Options.
+	// Compression holds the compression libraries that are available in
+	// addition to gzip and zstd. See [compressor.Options].
 	Compression map[string]compressor.Library
 }
 
@@ -100,7 +110,8 @@ func (d *Dependencies) wasmOptions() wasm.Options {
 	return o
 }
 
-// Registry returns the list.
+// Registry returns the compilers of all built-in filters, keyed by
+// configuration type.
 func Registry(d Dependencies) filter.Registry {
 	policy := rbac.Options{Stats: d.Stats, AuditWriter: d.Audit, Decisions: d.Decisions, Denials: d.Denials}
 	deps := deps.Deps{

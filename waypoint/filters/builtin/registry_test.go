@@ -34,7 +34,8 @@ func newTestRegistry() (filter.Registry, *metrics.Registry) {
 		}}), m
 }
 
-// samples are the resources that a real istiod sent.
+// loadIstiodSamples returns xDS resources that were captured from a real
+// istiod.
 func loadIstiodSamples(t testing.TB) (res config.Resources) {
 	t.Helper()
 	for _, f := range []string{"lds", "cds", "eds"} {
@@ -74,8 +75,10 @@ func httpFilterNames(chain *compiled.Chain) string {
 	return strings.Join(s, " ")
 }
 
-// TestFromTheTunnelToTheVerdict follows a request through the filters of both its chains, as the samples have them: a CONNECT
-// to the HBONE port, and inside it requests to a Service of which only GET is allowed, and a connection to its TCP port.
+// TestIstiodChainsEnforcePolicy runs traffic through the outer and inner filter
+// chains of the istiod samples. It sends a CONNECT request to the HBONE port.
+// Inside the tunnel, it sends requests to a Service that allows only GET, and
+// opens a connection to the Service's TCP port.
 func TestIstiodChainsEnforcePolicy(t *testing.T) {
 	filters, m := newTestRegistry()
 	p, report := config.New(config.Options{Filters: filters}).Compile(loadIstiodSamples(t))
@@ -97,7 +100,7 @@ func TestIstiodChainsEnforcePolicy(t *testing.T) {
 	hbone := filter.Conn{TLS: true, PeerURISAN: Principal, LocalURISAN: "spiffe://cluster.local/ns/shop/sa/waypoint",
 		Remote: netip.MustParseAddrPort("10.0.0.1:4321"), Local: netip.MustParseAddrPort("10.0.0.9:15008")}
 	tunnel := func(authority string) *filter.Conn {
-		connCopy := hbone // each CONNECT has its own
+		connCopy := hbone // each CONNECT gets a separate Conn
 		x := NewOnConn(&connCopy, "CONNECT", "", ":authority: "+authority)
 		for _, f := range outerChain.HTTP.Filters {
 			if f.Request(x) != filter.Continue {
@@ -182,7 +185,9 @@ func TestIstiodChainsEnforcePolicy(t *testing.T) {
 	}
 }
 
-// Filters that decide who may pass are absent until they do; then the chain that has one is refused.
+// TestNilConfigIsRejected verifies that no HTTP filter compiles from a nil
+// configuration. It also checks a list, currently empty, of access control
+// filters that must stay out of the registry until they are fully implemented.
 func TestNilConfigIsRejected(t *testing.T) {
 	filters, _ := newTestRegistry()
 	for _, name := range []string{} {
@@ -197,7 +202,8 @@ func TestNilConfigIsRejected(t *testing.T) {
 	}
 }
 
-// BenchmarkRequest is what the filters of istiod's chain cost a request.
+// BenchmarkRequest measures the per-request cost of the filters in istiod's
+// default chain.
 func BenchmarkRequest(b *testing.B) {
 	filters, _ := newTestRegistry()
 	p, _ := config.New(config.Options{Filters: filters}).Compile(loadIstiodSamples(b))

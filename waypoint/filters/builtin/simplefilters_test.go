@@ -25,8 +25,10 @@ import (
 	setv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/set_metadata/v3"
 )
 
-// What small filters do with a request: the status of their answer, or 0, and what is in x-out and in the metadata of "ns" behind them. e2e/bodies has more, beside a
-// real Envoy.
+// TestSimpleRequestFilters verifies how several small filters handle a request.
+// Each expectation has the local reply's status (0 if there is none), then the
+// x-out header and the metadata in namespace "ns" after the filter has run.
+// e2e/parity/bodyfilters has more cases and compares them with Envoy.
 func TestSimpleRequestFilters(t *testing.T) {
 	stats := metrics.NewStats()
 	origin := MustCompile(t, csrf.HTTP(stats), "a", proto.Message(ParseJSON(t, &csrfv3.CsrfPolicy{},

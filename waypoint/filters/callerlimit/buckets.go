@@ -3,11 +3,12 @@ package callerlimit
 import "time"
 
 const (
-	// maxBuckets limits the buckets of one limit, which then take about 2 MiB. Only
-	// buckets that are refilling count, because a full one equals a new one.
+	// maxBuckets is the maximum number of buckets of one limit, which then use
+	// about 2 MiB. Only buckets that are refilling count, because a full bucket
+	// is equivalent to a new one.
 	maxBuckets = 1 << 15
-	// sweepEvery limits how often a table is searched for full buckets. A sweep of
-	// the largest table takes about a millisecond.
+	// sweepInterval is the minimum time between two searches of a table for
+	// full buckets. A sweep of the largest table takes about a millisecond.
 	sweepInterval = time.Second
 )
 
@@ -17,12 +18,12 @@ type rate struct {
 	burst    int64
 }
 
-// A bucketKey identifies a bucket by hashes, so its size does not depend on what
-// the client sends.
+// A bucketKey identifies a bucket by hashes, so its size does not depend on the
+// data that the client sends.
 type bucketKey struct {
 	id uint64
-	// owner identifies the client and the Service of the request. It is also the ID
-	// of that client's overflow bucket.
+	// owner identifies the client and the Service of the request. It is also
+	// the ID of that client's overflow bucket.
 	owner uint64
 }
 
@@ -32,16 +33,18 @@ type bucket struct {
 	owner  uint64 // of the request that created it
 }
 
-// A table holds the buckets of one limit. The zero value is empty. It is not safe
-// for concurrent use.
+// A bucketTable holds the buckets of one limit. The zero value is empty. It is
+// not safe for concurrent use.
 //
-// A bucket is never removed before it is full, so no client can reset another's.
-// A client may create buckets until it owns as many as there are free slots, so it
-// cannot take more than half of them. Its further keys share its overflow bucket.
+// A bucket is never removed before it is full, so no client can reset another
+// client's bucket. A client may create buckets until it owns as many as there
+// are free slots, so it cannot take more than half of them. Its further keys
+// share its overflow bucket.
 type bucketTable struct {
 	buckets      map[uint64]bucket
 	countByOwner map[uint64]int // the number of buckets by owner
-	// spare is when the bucket for requests that find no free slot is full again.
+	// spareFullAt is the time at which the spare bucket is full again. Requests
+	// that find no free slot share the spare bucket.
 	spareFullAt time.Duration
 
 	lastSweep time.Duration
@@ -65,7 +68,8 @@ func (t *bucketTable) check(key bucketKey, r rate, now time.Duration) (bucketKey
 	return key, max(b.fullAt-now-time.Duration(r.burst-1)*r.interval, 0)
 }
 
-// place chooses the bucket for a key that has none.
+// assignBucket chooses the bucket for a key that is not in the table. The
+// result is a new bucket, the client's overflow bucket or the spare bucket.
 func (t *bucketTable) assignBucket(key bucketKey, now time.Duration) bucketKey {
 	if (!t.hasRoom(key.owner) || len(t.buckets) >= t.sweepSize) && now-t.lastSweep >= sweepInterval {
 		t.sweep(now)

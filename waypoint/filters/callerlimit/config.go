@@ -16,13 +16,13 @@ import (
 )
 
 const (
-	// maxLimits keeps the state of a request on the stack, and a plugin's buckets
-	// below 32 MiB.
+	// maxLimits keeps the state of a request on the stack, and a plugin's
+	// buckets below 32 MiB.
 	maxLimits = 16
 	// minInterval keeps the rounding of a rate to nanoseconds below 0.1%.
 	minInterval = time.Microsecond
-	// maxRefill is the longest time that an empty bucket may take to fill. It keeps
-	// the arithmetic far from overflow.
+	// maxRefill is the longest time that an empty bucket may take to fill. It
+	// keeps the arithmetic far from overflow.
 	maxRefill = 366 * 24 * time.Hour
 )
 
@@ -35,16 +35,18 @@ type Config struct {
 
 // A Limit is one token bucket per Service, or one per value of Per.
 type Limit struct {
-	// Name appears in logs and metrics. The default is the position, as in "limits[0]".
+	// Name appears in logs and metrics. The default is the position, as in
+	// "limits[0]".
 	Name string `json:"name"`
 	// Rate is a count per period, such as "50/s", "5/m" or "100/10m".
 	Rate string `json:"rate"`
 	// Burst is the size of a bucket. The default is the count of Rate.
 	Burst *float64 `json:"burst"`
-	// Per is "client", "namespace", "header:NAME" or "claim:NAME". If it is empty,
-	// all requests to the Service share one bucket.
+	// Per is "client", "namespace", "header:NAME" or "claim:NAME". If it is
+	// empty, all requests to the Service share one bucket.
 	Per string `json:"per"`
-	// DryRun counts and logs the requests that exceed the limit, but allows them.
+	// DryRun counts and logs the requests that exceed the limit, but allows
+	// them.
 	DryRun bool `json:"dryRun"`
 	Match
 }
@@ -52,7 +54,8 @@ type Limit struct {
 // A limit is a compiled [Limit].
 type limit struct {
 	name, summary string
-	// definition is equal for limits that can share their buckets across a push.
+	// definition is equal for limits that can share their buckets across a
+	// push.
 	definition string
 	rate       rate
 	groupBy    grouping

@@ -2,11 +2,9 @@
 // WasmPlugin selects with the URL oci://gowaypoint.invalid/ratelimit.
 //
 // It is an ordinary [extend.Filter]: package extend decodes and validates its
-// configuration, calls its hook and sends its reply. It reaches into the proxy
-// only to evaluate match conditions exactly as an AuthorizationPolicy does, and
-// to read the Service and the JWT claims of a request.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// configuration, calls its hook and sends its reply. It uses the proxy's
+// internals only to evaluate match conditions exactly as an AuthorizationPolicy
+// does, and to read the Service and the JWT claims of a request.
 package callerlimit
 
 import (
@@ -46,7 +44,7 @@ type Registry struct {
 // A tableKey identifies the buckets of one limit across pushes.
 type tableKey struct {
 	plugin, definition string
-	occurrence         int // tells apart identical limits of one plugin
+	occurrence         int // distinguishes a plugin's identical limits
 }
 
 // A Series identifies the counter of one limit.
@@ -96,8 +94,8 @@ type limiter struct {
 	registry *Registry
 	plugin   string
 	limits   []*limit
-	// mu guards the tables of all versions of the plugin. One lock makes a request
-	// take a token from all of its limits or from none.
+	// mu guards the tables of all versions of the plugin. One lock makes a
+	// request take a token from all of its limits or from none.
 	mu *sync.Mutex
 }
 
@@ -110,7 +108,8 @@ type charge struct {
 
 func (l *limiter) onRequest(r *extend.Request) *extend.Reply {
 	x := extension.Unwrap(r)
-	// istiod names a chain "inbound-vip|PORT|PROTOCOL|HOST". All ports share buckets.
+	// istiod names a chain "inbound-vip|PORT|PROTOCOL|HOST". All ports share
+	// buckets.
 	service := x.Record.FilterChain[strings.LastIndexByte(x.Record.FilterChain, '|')+1:]
 	owner := l.hash(service, x.Record.PeerPrincipal, "")
 
@@ -120,7 +119,8 @@ func (l *limiter) onRequest(r *extend.Request) *extend.Reply {
 		if limit.conditions != nil && !rbac.Allows(limit.conditions, x) {
 			continue
 		}
-		key := bucketKey{id: owner, owner: owner} // A request without a value is limited by client.
+		// A request without a value is limited by client.
+		key := bucketKey{id: owner, owner: owner}
 		if scope, value, ok := limit.groupBy.bucketValue(r); ok {
 			key.id = l.hash(service, scope, value)
 		}
@@ -150,12 +150,12 @@ func (l *limiter) hash(service, scope, value string) uint64 {
 	return maphash.Comparable(l.registry.seed, [3]string{service, scope, value})
 }
 
-// take sets the wait of each charge. If an enforced limit has no token, it takes
-// nothing and returns the enforced charge with the longest wait. Otherwise it
-// takes the tokens and returns nil.
+// takeTokens sets the wait time of each charge. If an enforced limit has no
+// token, it takes no tokens and returns the enforced charge with the longest
+// wait. Otherwise it takes the tokens and returns nil.
 //
-// Dry runs behave among themselves as if they were enforced: if one has no token,
-// none of them is charged.
+// Dry-run limits behave among themselves as if they were enforced. If one of
+// them has no token, none of them is charged.
 func (l *limiter) takeTokens(charges []charge) (longest *charge) {
 	if len(charges) == 0 {
 		return nil
@@ -183,7 +183,8 @@ func (l *limiter) takeTokens(charges []charge) (longest *charge) {
 	return longest
 }
 
-// describe names the limit and the caller for the log and the admin UI.
+// describeRejection returns a message for the log and the admin UI that names
+// the exceeded limit and the caller.
 func (l *limiter) describeRejection(limit *limit, r *extend.Request) string {
 	return fmt.Sprintf("%s exceeded the rate limit %s (%s) of WasmPlugin %s", limit.groupBy.describeCaller(r),
 		limit.name, limit.summary, l.plugin)

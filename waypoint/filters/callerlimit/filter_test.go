@@ -73,7 +73,8 @@ func newRequest(words string) *filter.Exchange {
 	return x
 }
 
-// send returns "ok", or the Retry-After header of the rejection.
+// sendRequest runs the request that words describes through f. It returns "ok",
+// or the Retry-After header of the rejection.
 func sendRequest(f filter.HTTP, words string) string {
 	x := newRequest(words)
 	if f.Request(x) == filter.Continue {
@@ -82,7 +83,8 @@ func sendRequest(f filter.HTTP, words string) string {
 	return x.TakeReply().Headers[1]
 }
 
-// Each step is "REQUEST => RESULT", "wait DURATION" or "push CONFIG".
+// TestLimits runs scripted scenarios. Each step is "REQUEST => RESULT", "wait
+// DURATION" or "push CONFIG".
 func TestLimits(t *testing.T) {
 	for name, steps := range map[string][]string{
 		"the burst defaults to the count": {"push limits: [{rate: 2/m}]",
@@ -129,7 +131,9 @@ func TestLimits(t *testing.T) {
 				for i, step := range steps {
 					if config, ok := strings.CutPrefix(step, "push "); ok {
 						next := mustCompile(t, r, config)
-						runtime.KeepAlive(f) // The proxy serves the old version during a compilation.
+						// The proxy serves the old version during a
+						// compilation.
+						runtime.KeepAlive(f)
 						f = next
 					} else if text, ok := strings.CutPrefix(step, "wait "); ok {
 						d, _ := time.ParseDuration(text)
@@ -213,7 +217,8 @@ func TestInvalidConfigNamesTheField(t *testing.T) {
 	}
 }
 
-// Requests run on the old and the new version of the filter during a push.
+// TestPushDuringTraffic verifies that a limit holds while requests run on both
+// the old and the new version of the filter during a push.
 func TestPushDuringTraffic(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRegistry()
@@ -281,7 +286,8 @@ func TestKeyFloodUsesBoundedMemory(t *testing.T) {
 	}
 }
 
-// With more clients than slots, the remaining ones share the spare bucket.
+// TestFullTableUsesSpareBucket verifies that when there are more clients than
+// slots, the remaining clients share the spare bucket.
 func TestFullTableUsesSpareBucket(t *testing.T) {
 	var buckets bucketTable
 	r, allowed := rate{interval: time.Hour, burst: 1}, 0

@@ -14,7 +14,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/extension"
 )
 
-// A per says which requests share a bucket.
+// A grouping is the parsed form of [Limit.Per]. It determines which requests
+// share a bucket.
 type grouping struct {
 	kind   string   // "", "client", "namespace", "header" or "claim"
 	header string   // in lowercase
@@ -53,15 +54,16 @@ func (p grouping) String() string {
 	return p.kind
 }
 
-// value returns the request's bucket within its Service. ok is false if the
-// request is limited by its client's identity. A value is unique only within its
-// scope, and no scope equals an identity.
+// bucketValue returns the value that selects the request's bucket within its
+// Service. ok is false if the request is limited by its client's identity. A
+// value is unique only within its scope, and no scope equals an identity.
 func (p grouping) bucketValue(r *extend.Request) (scope, value string, ok bool) {
 	switch p.kind {
 	case "":
 		return "", "all", true
 	case "namespace":
-		// The certificate proves this prefix: spiffe://TRUST-DOMAIN/ns/NAMESPACE.
+		// The certificate proves this prefix:
+		// spiffe://TRUST-DOMAIN/ns/NAMESPACE.
 		value, _, ok = strings.Cut(extension.Unwrap(r).Record.PeerPrincipal, "/sa/")
 		return "", value, ok
 	case "header":
@@ -86,10 +88,11 @@ func claimString(v *structpb.Value) string {
 	return fmt.Sprint(v.AsInterface())
 }
 
-// maxLoggedValue limits how much of a client's text appears in the log.
+// maxLoggedValue is the maximum number of bytes of a client-supplied value that
+// appear in the log.
 const maxLoggedValue = 64
 
-// caller describes who sent the request.
+// describeCaller returns a description of the request's sender for the log.
 func (p grouping) describeCaller(r *extend.Request) string {
 	client := r.Client()
 	caller := cmp.Or(client.Identity, client.Address)
@@ -100,8 +103,8 @@ func (p grouping) describeCaller(r *extend.Request) string {
 	return fmt.Sprintf("%s with %s %q", caller, p, value[:min(len(value), maxLoggedValue)])
 }
 
-// isCredential reports whether a header probably holds a secret, which must not be
-// logged.
+// isCredential reports whether a header probably holds a secret, which must not
+// be logged.
 func isCredential(header string) bool {
 	return slices.ContainsFunc([]string{
 		"auth", "cookie", "credential", "jwt", "key", "pass", "secret", "session", "token",

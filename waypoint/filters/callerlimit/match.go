@@ -12,9 +12,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// Match selects the requests that a limit applies to. Its fields are those of the
-// source, the operation and the conditions of an AuthorizationPolicy rule. A
-// request must match all fields that are set.
+// Match selects the requests that a limit applies to. Its fields are those of
+// the source, the operation and the conditions of an AuthorizationPolicy rule.
+// A request must match all fields that are set.
 type Match struct {
 	Principals           []string `json:"principals"`
 	NotPrincipals        []string `json:"notPrincipals"`
@@ -48,12 +48,12 @@ type Condition struct {
 	NotValues []string `json:"notValues"`
 }
 
-// policyPath matches the part of a validation error that precedes the name of a
-// field of [Match].
+// policyPathPrefix matches the part of a validation error that precedes the
+// name of a field of [Match].
 var policyPathPrefix = regexp.MustCompile(`(?m)^.*?rules\[0\]\.(from\[0\]\.(source\.)?|to\[0\]\.(operation\.)?)?`)
 
-// compile translates m into a policy that allows the matching requests. It returns
-// nil if m is empty. namespace is that of the WasmPlugin.
+// compile translates m into a policy that allows the matching requests. It
+// returns nil if m is empty. namespace is the WasmPlugin's namespace.
 func (m Match) compile(namespace string) (authz.Chain, error) {
 	rule := m.policyRule()
 	if proto.Size(rule) == 0 {

@@ -10,13 +10,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// WholeBody buffers the body of the message that the filter is processing, up
-// to x.BodyLimit. The bytes belong to the exchange, as with ReadBody. reader
+// ReadWholeBody buffers the body of the message that the filter is processing,
+// up to x.BodyLimit. The bytes belong to the exchange, as with ReadBody. reader
 // names the filter for the log, for example "a Lua script".
 //
 // If the action is not Continue, the request has failed: Request must return
-// the action, and Response must return. A body above the limit gets the reply
-// of BodyTooLarge.
+// the action, and Response must return. A body above the limit results in
+// [BodyTooLargeReply].
 func ReadWholeBody(x *filter.Exchange, reader string) ([]byte, filter.Action) {
 	limit := x.BodyLimit()
 	body, complete, err := x.ReadBody(limit + 1)
@@ -29,16 +29,18 @@ func ReadWholeBody(x *filter.Exchange, reader string) ([]byte, filter.Action) {
 	return body, filter.Continue
 }
 
-// ReadFailed ends a request after ReadBody has returned err.
+// HandleReadError ends a request after ReadBody has returned err. It returns
+// the action that the filter must return.
 func HandleReadError(x *filter.Exchange, err error) filter.Action {
-	if errors.Is(err, filter.ErrNoMemory) && x.Response != nil { // For a request, the exchange replies.
+	// For a request, the exchange replies.
+	if errors.Is(err, filter.ErrNoMemory) && x.Response != nil {
 		return x.Reply(NoMemoryReply(err.Error()))
 	}
 	return filter.Abandon
 }
 
-// BodyTooLarge returns Envoy's reply for a body that exceeds the buffer limit:
-// 413 for a request body, and 500 for a response body.
+// BodyTooLargeReply returns Envoy's reply for a body that exceeds the buffer
+// limit: 413 for a request body, and 500 for a response body.
 func BodyTooLargeReply(response bool, limit int, reader string) filter.Reply {
 	const format = "%s needs the whole %s body, which exceeds the buffer limit of %d bytes " +
 		"(per_connection_buffer_limit_bytes or the buffer filter)"
@@ -51,8 +53,8 @@ func BodyTooLargeReply(response bool, limit int, reader string) filter.Reply {
 	}
 }
 
-// NoMemory returns the reply for a request that does not fit into the memory
-// budget. why is for the log.
+// NoMemoryReply returns the 503 reply for a request that does not fit into the
+// memory budget. reason is written to the failure log.
 func NoMemoryReply(reason string) filter.Reply {
 	return filter.Reply{
 		Status: http.StatusServiceUnavailable, Body: "overload", Details: "overload",

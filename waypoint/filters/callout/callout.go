@@ -1,7 +1,6 @@
-// Package consult is what filters have in common that ask a service about a request before it may go on: how long they wait, for which
-// requests they ask, what the log says when the service fails, and which headers a service may add.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// Package callout provides helpers for filters that call an external service
+// before a request may continue. It covers timeouts, sampling, reporting of
+// service outages, and the headers that a service may change.
 package callout
 
 import (
@@ -21,11 +20,14 @@ import (
 	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 )
 
-// ErrGone means that the client gave up while the service was asked, or its time was over. Nobody is left to answer: the filter returns
-// [filter.Abandon].
+// ErrAborted means that the client disconnected or the request timed out during
+// a call to a service. The filter must not reply, and returns [filter.Abandon].
 var ErrAborted = errors.New("client disconnected")
 
-// Wait calls ask, whose context ends after timeout (0: never), and as soon as the client gives up; then the error is ErrGone.
+// Call runs call with a context that expires after timeout, or never if timeout
+// is 0. The context is canceled with the cause [ErrAborted] when the request x
+// is aborted. If x has already been aborted, Call returns ErrAborted without
+// running call.
 func Call(x *filter.Exchange, timeout time.Duration, call func(ctx context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	defer cancel(nil)
@@ -36,7 +38,8 @@ func Call(x *filter.Exchange, timeout time.Duration, call func(ctx context.Conte
 	return CallWithTimeout(ctx, timeout, call)
 }
 
-// Await waits for news, or until the client gives up: then the error is ErrGone.
+// WaitFor blocks until it receives from ready. It returns [ErrAborted] if the
+// request x is aborted first.
 func WaitFor(x *filter.Exchange, ready <-chan struct{}) error {
 	return Call(x, 0, func(ctx context.Context) error {
 		select {
@@ -48,7 +51,9 @@ func WaitFor(x *filter.Exchange, ready <-chan struct{}) error {
 	})
 }
 
-// Within calls ask with a context that ends after timeout (0: never), with a cause that names it, for whoever reads the log.
+// CallWithTimeout runs call with a context that expires after timeout, or never
+// if timeout is 0. The context's cause includes the timeout, for use in log
+// messages.
 func CallWithTimeout(ctx context.Context, timeout time.Duration, call func(ctx context.Context) error) error {
 	if timeout > 0 {
 		var stop context.CancelFunc
@@ -65,7 +70,8 @@ func (d timeoutError) Error() string {
 }
 func (timeoutError) Unwrap() error { return context.DeadlineExceeded }
 
-// Metadata is what a service is told of metadata: those of the namespaces that find has.
+// SelectMetadata returns the metadata to send to a service. It contains each of
+// namespaces for which find returns a non-nil struct.
 func SelectMetadata(namespaces []string, find func(namespace string) *structpb.Struct) *corev3.Metadata {
 	out := &corev3.Metadata{}
 	for _, name := range namespaces {
@@ -79,7 +85,8 @@ func SelectMetadata(namespaces []string, find func(namespace string) *structpb.S
 	return out
 }
 
-// TooLong is the answer to a request whose body is longer than allowed. why is for the log.
+// PayloadTooLargeReply returns the 413 reply for a request whose body exceeds a
+// limit. reason is written to the failure log.
 func PayloadTooLargeReply(reason string) filter.Reply {
 	return filter.Reply{
 		Status: http.StatusRequestEntityTooLarge, Body: "Payload Too Large", Details: "request_payload_too_large",
@@ -87,13 +94,14 @@ func PayloadTooLargeReply(reason string) filter.Reply {
 	}
 }
 
-// Share is a fraction of requests.
+// A Fraction is the proportion of requests to which a feature applies.
 type Fraction struct{ Numerator, Denominator uint64 }
 
-// All is the share of everything.
+// AllRequests is the [Fraction] that selects every request.
 var AllRequests = Fraction{100, 100}
 
-// NewShare reads the default value of a fraction: there is no runtime that could have another one. nil: otherwise.
+// RuntimeFraction returns the default value of f, or fallback if f is nil. The
+// runtime key is ignored, because this proxy has no runtime layer.
 func RuntimeFraction(f *corev3.RuntimeFractionalPercent, fallback Fraction) Fraction {
 	if f == nil {
 		return fallback
@@ -101,19 +109,22 @@ func RuntimeFraction(f *corev3.RuntimeFractionalPercent, fallback Fraction) Frac
 	return NewFraction(f.GetDefaultValue())
 }
 
-// ShareOf reads a fraction; nil is none.
+// NewFraction converts p to a Fraction. A nil p selects no requests.
 func NewFraction(p *typev3.FractionalPercent) Fraction {
 	numerator, denominator := xdsvalue.Fraction(p)
 	return Fraction{uint64(numerator), uint64(denominator)}
 }
 
-// Hits tells whether a request is in the share, by chance.
+// Sample randomly decides whether a request is selected. It returns true with
+// the probability s.
 func (s Fraction) Sample() bool { return s.SampleWith(rand.Uint64N) }
 
-// HitsBy is Hits with dice of the caller's: draw returns a number below n.
+// SampleWith is like [Fraction.Sample], but uses the caller's source of
+// randomness. draw must return a number in [0, n).
 func (s Fraction) SampleWith(draw func(n uint64) uint64) bool {
 	return s.Numerator > 0 && (s.Numerator >= s.Denominator || draw(s.Denominator) < s.Numerator)
 }
 
-// Enabled reads the default value of a feature flag: there is no runtime that could have another one. nil: it is on.
+// IsEnabled returns the default value of the feature flag f, or true if f is
+// nil. The runtime key is ignored, because this proxy has no runtime layer.
 func IsEnabled(f *corev3.RuntimeFeatureFlag) bool { return f == nil || f.GetDefaultValue().GetValue() }

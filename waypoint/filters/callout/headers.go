@@ -11,8 +11,10 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 )
 
-// Framing tells whether a field (lower-case) says where a message ends, or belongs to the connection. A service may not set it: with one
-// that is wrong, two requests could be taken for one.
+// IsFramingHeader reports whether the header with the given lower-case name
+// delimits the message or applies only to the connection. A service must not
+// set such a header, because a wrong value could make two requests look like
+// one.
 func IsFramingHeader(name string) bool {
 	switch name {
 	case "content-length", "transfer-encoding", "connection", "proxy-connection", "keep-alive", "upgrade",
@@ -22,19 +24,22 @@ func IsFramingHeader(name string) bool {
 	return false
 }
 
-// Valid tells whether name and value can be sent as one line: the name is a token of HTTP and no pseudo-header nor host, the value has no
-// line break.
+// IsValidHeader reports whether name and value can be sent as one header line.
+// The name must be an HTTP token other than "host", which excludes
+// pseudo-headers. The value must not contain CR, LF or NUL.
 func IsValidHeader(name, value string) bool {
 	return header.ValidToken(name) && name != "host" && !strings.ContainsAny(value, "\r\n\x00")
 }
 
-// Sendable tells whether a header (lower-case) that a service adds may be sent.
+// CanSendHeader reports whether a header that a service adds is valid and does
+// not affect framing. name must be lower-case.
 func CanSendHeader(name, value string) bool {
 	return IsValidHeader(name, value) && !IsFramingHeader(name)
 }
 
-// AppendLine adds a header, in whatever letter case its author has written it, to a list of name, value, name, value, if it may be sent. HTTP/2 has no capitals
-// in names.
+// AppendHeader appends a header to lines, a list of alternating names and
+// values, unless [CanSendHeader] rejects it. It converts name to lower case, as
+// HTTP/2 requires.
 func AppendHeader(lines []string, name, value string) []string {
 	if name = strings.ToLower(name); CanSendHeader(name, value) {
 		return append(lines, name, value)
@@ -42,7 +47,9 @@ func AppendHeader(lines []string, name, value string) []string {
 	return lines
 }
 
-// RetryAfter adds the header retry-after to such a list, unless it has one. 0 seconds: nobody knows when.
+// AppendRetryAfter appends a retry-after header to lines, a list of alternating
+// names and values. It does nothing if lines already has that header, or if
+// seconds is 0, which means that the delay is unknown.
 func AppendRetryAfter(lines []string, seconds int64) []string {
 	for i := 0; i < len(lines); i += 2 {
 		if lines[i] == "retry-after" {
@@ -55,7 +62,8 @@ func AppendRetryAfter(lines []string, seconds int64) []string {
 	return lines
 }
 
-// Text is the value of a header that a service adds.
+// HeaderValue returns the value field of h, or its raw_value field if value is
+// empty.
 func HeaderValue(h *corev3.HeaderValue) string {
 	if h.GetValue() == "" {
 		return string(h.GetRawValue())
@@ -63,7 +71,9 @@ func HeaderValue(h *corev3.HeaderValue) string {
 	return h.GetValue()
 }
 
-// SetPseudo sets a pseudo-header, such as ":path". false: this head has none of that name, or it cannot have that value.
+// SetPseudoHeader sets a pseudo-header of h, such as ":path". It returns false
+// if the pseudo-header does not apply to this kind of message or if value is
+// invalid.
 func SetPseudoHeader(h *message.Head, name, value string) bool {
 	request := h.Method != ""
 	switch {
@@ -90,7 +100,8 @@ func SetPseudoHeader(h *message.Head, name, value string) bool {
 	return true
 }
 
-// Clean makes s what protobuf takes as a string: bytes that are not UTF-8 become "!", as in Envoy.
+// SanitizeUTF8 makes s valid for a protobuf string field. As in Envoy, it
+// replaces each byte that is not valid UTF-8 with "!".
 func SanitizeUTF8(s string) string {
 	if utf8.ValidString(s) {
 		return s

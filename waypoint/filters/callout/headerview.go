@@ -8,15 +8,21 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// Headers are a head or trailers as scripts, plugins and services know them from Envoy: one list of lines, with pseudo-headers among them. Names are lower-case.
+// A HeaderView presents headers or trailers to scripts, plugins and services as
+// Envoy does: as one list that includes the pseudo-headers. Names are
+// lower-case.
 type HeaderView struct {
-	Head   *message.Head  // nil: they are trailers
-	Fields *header.Fields // nil: there are none, and only Lines and Get may be called
-	// Length: content-length may be changed, though it frames the message.
+	Head *message.Head // nil for trailers
+	// If Fields is nil, there are no headers, and only Lines and Get may be
+	// called.
+	Fields *header.Fields
+	// AllowContentLength allows changes to content-length, although it is a
+	// framing header.
 	AllowContentLength bool
 }
 
-// Of returns those of a head; nil has none.
+// NewHeaderView returns a view of the headers in h. If h is nil, the view is
+// empty.
 func NewHeaderView(h *message.Head) HeaderView {
 	if h == nil {
 		return HeaderView{}
@@ -24,7 +30,7 @@ func NewHeaderView(h *message.Head) HeaderView {
 	return HeaderView{Head: h, Fields: &h.Fields}
 }
 
-// Lines calls yield with each line, pseudo-headers first.
+// Lines calls yield for each header, starting with the pseudo-headers.
 func (v HeaderView) Lines(yield func(name, value string)) {
 	if h := v.Head; h != nil {
 		for _, p := range [...][2]string{
@@ -44,7 +50,8 @@ func (v HeaderView) Lines(yield func(name, value string)) {
 	}
 }
 
-// status is that of an answer; "": this is none.
+// status returns the response status as a string, or "" if v does not hold
+// response headers.
 func (v HeaderView) status() string {
 	if v.Head == nil || v.Head.Status == 0 {
 		return ""
@@ -54,7 +61,8 @@ func (v HeaderView) status() string {
 
 const transferEncoding = "transfer-encoding"
 
-// coding returns the Transfer-Encoding that a response arrived with, or "".
+// transferCoding returns the Transfer-Encoding that a response arrived with, or
+// "".
 func (v HeaderView) transferCoding() string {
 	if v.Head != nil && v.Head.Chunked {
 		return "chunked"
@@ -62,7 +70,7 @@ func (v HeaderView) transferCoding() string {
 	return ""
 }
 
-// Get returns the value of line i (from 0) among those of a name.
+// Get returns the i-th value (counting from 0) of the named header.
 func (v HeaderView) Get(name string, i int) (string, bool) {
 	switch {
 	case name == ":status":
@@ -79,7 +87,7 @@ func (v HeaderView) Get(name string, i int) (string, bool) {
 	return "", false
 }
 
-// Joined returns the values of all lines of a name, with commas.
+// Joined returns all values of the named header, joined by commas.
 func (v HeaderView) Joined(name string) (string, bool) {
 	switch {
 	case v.Head == nil:
@@ -90,19 +98,22 @@ func (v HeaderView) Joined(name string) (string, bool) {
 	return v.Head.Joined(name)
 }
 
-// Outcome is what has come of a wish to set a header. What of it is a mistake differs from filter to filter, as it does in Envoy.
+// A SetResult is the outcome of [HeaderView.Set]. As in Envoy, filters differ
+// in which outcomes they treat as errors.
 type SetResult uint8
 
-// The outcomes. Only after the first has anything changed.
+// The results of [HeaderView.Set]. The headers have changed only if the result
+// is HeaderSet.
 const (
 	HeaderSet           SetResult = iota
-	ProtectedHeader               // the header is the proxy's own: see Framing
+	ProtectedHeader               // see IsFramingHeader
 	PseudoInTrailers              // trailers have no pseudo-headers
-	InvalidPseudoHeader           // see SetPseudo
-	InvalidHeader                 // see Valid
+	InvalidPseudoHeader           // see SetPseudoHeader
+	InvalidHeader                 // see IsValidHeader
 )
 
-// Set puts a line in the place of those of its name, or adds it to them.
+// Set replaces all values of the named header with value, or appends value if
+// add is true.
 func (v HeaderView) Set(name, value string, add bool) SetResult {
 	if name == "host" && v.Head != nil && v.Head.Method != "" {
 		name = ":authority"
@@ -126,7 +137,8 @@ func (v HeaderView) Set(name, value string, add bool) SetResult {
 	return HeaderSet
 }
 
-// Del removes the lines of a name, unless they frame the message. Pseudo-headers stay.
+// Del removes the named header. It does not remove framing headers or
+// pseudo-headers.
 func (v HeaderView) Del(name string) {
 	if name == transferEncoding && v.Head != nil {
 		v.Head.Chunked = false

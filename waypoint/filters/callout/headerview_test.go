@@ -7,7 +7,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// What can be set depends on what the headers are those of, and what is refused changes nothing.
+// TestHeaderViewSet verifies which headers can be set on a request, a response
+// and trailers, and that a rejected header changes nothing.
 func TestHeaderViewSet(t *testing.T) {
 	request := func() HeaderView { return NewHeaderView(&message.Head{Method: "GET"}) }
 	response := func() HeaderView { return NewHeaderView(&message.Head{Status: 200}) }

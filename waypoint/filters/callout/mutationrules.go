@@ -8,14 +8,16 @@ import (
 	rulesv3 "github.com/envoyproxy/go-control-plane/envoy/config/common/mutation_rules/v3"
 )
 
-// Rules say which headers a service may change (HeaderMutationRules). nil allows everything. It is immutable.
+// MutationRules determine which headers a service may change
+// (HeaderMutationRules). A nil value allows all changes. MutationRules are
+// immutable.
 type MutationRules struct {
 	allowed, disallowed *regexp.Regexp
 
 	disallowAll, disallowSystem, allowRouting, allowEnvoy, disallowIsError bool
 }
 
-// NewRules compiles c; nil makes nil.
+// NewMutationRules compiles c. It returns nil if c is nil.
 func NewMutationRules(c *rulesv3.HeaderMutationRules) (*MutationRules, error) {
 	if c == nil {
 		return nil, nil
@@ -35,7 +37,9 @@ func NewMutationRules(c *rulesv3.HeaderMutationRules) (*MutationRules, error) {
 		if e.text == "" {
 			continue
 		}
-		if _, err := regexp.Compile(e.text); err != nil { // alone first: wrapped at once, "a)|(b" would become valid
+		// Validate the expression before wrapping it, because wrapping would
+		// make "a)|(b" valid.
+		if _, err := regexp.Compile(e.text); err != nil {
 			return nil, fmt.Errorf("%s: %w", e.name, err)
 		}
 		*e.to = regexp.MustCompile(`\A(?:` + e.text + `)\z`)
@@ -43,7 +47,9 @@ func NewMutationRules(c *rulesv3.HeaderMutationRules) (*MutationRules, error) {
 	return r, nil
 }
 
-// Allow tells whether the service may change a header, by its name in lower case, or remove it. An error means that trying it is an error.
+// Allow reports whether a service may set the header with the given lower-case
+// name, or remove it if remove is true. It returns an error if the change is
+// not allowed and disallow_is_error is set.
 func (r *MutationRules) Allow(name string, remove bool) (bool, error) {
 	if r == nil {
 		return true, nil

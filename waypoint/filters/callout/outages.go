@@ -8,11 +8,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/problems"
 )
 
-// Services knows which of the services that filters ask give no answer. The zero value is ready; nil knows nothing. All methods may be called from any goroutine.
+// An OutageTracker records which of the external services that filters call are
+// failing. The zero value is ready for use, and a nil tracker records nothing.
+// All methods are safe for concurrent use.
 type OutageTracker struct {
 	Notifier problems.Notifier
 
-	outageCount atomic.Int64 // how many of down
+	outageCount atomic.Int64 // len(outages), readable without mu
 	mu          sync.Mutex
 	outages     map[serviceKey]outage
 }
@@ -25,10 +27,13 @@ type outage struct {
 	err                error
 }
 
-// remembered is how long an outage counts after the last question that had no answer: nobody may ask any more.
+// outageExpiry is how long an outage is reported after the last failed call.
+// Outages must expire because the service may never be called again.
 const outageExpiry = 5 * time.Minute
 
-// Note takes the outcome of a call. what names the service, such as "the rate limit service"; denied tells whether requests are denied as long as it fails.
+// RecordCall records the result err of a call to a service. description names
+// the service, for example "the rate limit service". denied reports whether
+// requests are denied while the service fails.
 func (t *OutageTracker) RecordCall(description, cluster string, denied bool, err error) {
 	if t == nil || err == nil && t.outageCount.Load() == 0 {
 		return
@@ -53,7 +58,7 @@ func (t *OutageTracker) RecordCall(description, cluster string, denied bool, err
 	t.Notifier.Notify()
 }
 
-// Problems are those that give no answer now.
+// Problems returns one problem for each service that is currently failing.
 func (t *OutageTracker) Problems() (list []problems.Problem) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

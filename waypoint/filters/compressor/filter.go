@@ -1,18 +1,23 @@
-// Package compressor compresses the bodies of answers, and of requests.
+// Package compressor implements Envoy's compressor filter, which compresses
+// response bodies and, optionally, request bodies.
 //
-// What it does: an answer is compressed if its client takes the encoding, it has one of the configured content types and is long enough. Of
-// several compressors in a chain the client's accept-encoding chooses one. A piece of a body is sent on as soon as it is compressed, so that
-// events do not wait for each other. Tunnels are never compressed.
+// A response is compressed if the client accepts the encoding, the content type
+// is one of the configured types and the body is long enough. If a chain has
+// several compressors, the client's Accept-Encoding header selects one. Each
+// chunk of a body is flushed as soon as it is compressed, so that streamed
+// events are not delayed. Tunnels are never compressed.
 //
-// Configured by: envoy.extensions.filters.http.compressor.v3.Compressor, and CompressorPerRoute at routes; fields/fields.txt has the fields.
-// The libraries are gzip and zstd, and those that the program has beside them: see [Options].
+// The filter is configured by
+// envoy.extensions.filters.http.compressor.v3.Compressor, and per route by
+// CompressorPerRoute. fields/fields.txt lists the supported fields. The gzip
+// and zstd libraries are built in, and [Options] can add others. If the
+// configured library is unavailable, the proxy reports that and compresses
+// nothing. It fails closed on an unknown string matcher.
 //
-// Refuses: string matchers that are not known. Notes: a library that the program has not; nothing is compressed then.
-//
-// Writes: content-encoding, vary, and x-envoy-compression-status if it is asked for; removes content-length and a strong etag. Counters
-// http.<prefix>.compressor.<name of the library>.<library>.*, as Envoy's.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// The filter sets content-encoding, vary and, if configured,
+// x-envoy-compression-status. It removes content-length and a strong etag. As
+// in Envoy, its counters are http.<prefix>.compressor.<library
+// name>.<library>.*.
 package compressor
 
 import (
@@ -36,14 +41,15 @@ import (
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 )
 
-// Options are what the filter takes from the rest of the program.
+// Options holds the filter's dependencies.
 type Options struct {
 	Stats *metrics.Stats
-	// Libraries are those that the program has beside gzip and zstd, by the type of their configuration.
+	// Libraries holds the compression libraries that are available in addition
+	// to gzip and zstd, keyed by the type name of their configuration.
 	Libraries map[string]Library
 }
 
-// HTTP returns the compiler.
+// HTTP returns the filter's compiler.
 func HTTP(o Options) filter.Compiler[filter.HTTP] {
 	out := filter.NewStatsCompiler(
 		func(base string, name filter.Named, c *compressorv3.Compressor) (filter.HTTP, error) {
@@ -56,26 +62,28 @@ type httpFilter struct {
 	filter.Named
 	filter.NoteList
 	codec       *codec
-	chooseFirst bool // choose_first
+	chooseFirst bool
 
 	request, response direction
-	counters          negotiationCounters // of answers
+	counters          negotiationCounters // for responses only
 
 	disableOnEtag, weakenEtag, removeAcceptEncoding, statusHeaderEnabled bool
-	uncompressibleCodes                                                  []uint32 // uncompressible_response_codes
+	// uncompressible_response_codes.
+	uncompressibleCodes []uint32
 }
 
-// direction is what requests and answers have in common.
+// A direction holds the compression settings and counters for either requests
+// or responses.
 type direction struct {
 	enabled             bool
 	minLength           uint64
-	contentTypes        []string // content types in lower case
+	contentTypes        []string // in lowercase
 	contentTypeMatchers route.NameMatcher
 
 	compressed, notCompressed, tooSmall, uncompressedBytes, compressedBytes *metrics.Counter
 }
 
-// Envoy's defaults.
+// defaultMinLength is Envoy's default min_content_length, in bytes.
 const defaultMinLength = 30
 
 var defaultContentTypes = []string{
@@ -95,12 +103,12 @@ func compile(base string, name filter.Named, c *compressorv3.Compressor, o Optio
 		statusHeaderEnabled:  r.GetStatusHeaderEnabled(), uncompressibleCodes: r.GetUncompressibleResponseCodes(),
 	}
 	common := r.GetCommonConfig()
-	if r == nil { // the fields that came before it
+	if r == nil { // use the deprecated top-level fields
 		f.disableOnEtag, f.removeAcceptEncoding = c.GetDisableOnEtagHeader(),
-			c.GetRemoveAcceptEncodingHeader() //nolint:staticcheck // deprecated, and in use
+			c.GetRemoveAcceptEncodingHeader() //nolint:staticcheck // deprecated but still in use
 		common = &compressorv3.Compressor_CommonDirectionConfig{
 			Enabled: c.GetRuntimeEnabled(), MinContentLength: c.GetContentLength(),
-			ContentType: c.GetContentType(), //nolint:staticcheck // as above
+			ContentType: c.GetContentType(), //nolint:staticcheck // deprecated but still in use
 		}
 	}
 	var err error
@@ -146,7 +154,7 @@ func newDirection(
 	if d.minLength == 0 {
 		d.minLength = defaultMinLength
 	}
-	if list := c.GetContentType(); len(list) > 0 { //nolint:staticcheck // deprecated, and in use
+	if list := c.GetContentType(); len(list) > 0 { //nolint:staticcheck // deprecated but still in use
 		d.contentTypes = nil
 		for _, t := range list {
 			d.contentTypes = append(d.contentTypes, strings.ToLower(t))
@@ -162,7 +170,7 @@ func newDirection(
 func (d *direction) isLongEnough(h *header.Fields) bool {
 	length, ok := h.First(header.ContentLength)
 	if !ok {
-		return true // it is not known, and may be long
+		return true // a body of unknown length may be long
 	}
 	if n, err := strconv.ParseUint(length, 10, 64); err == nil && n >= d.minLength {
 		return true
@@ -181,10 +189,11 @@ func (d *direction) allowsContentType(h *header.Fields) bool {
 	return slices.Contains(d.contentTypes, strings.ToLower(t)) || d.contentTypeMatchers.Match(t)
 }
 
-// perRoute is a CompressorPerRoute. A nil field is the filter's own.
+// A perRoute is a compiled CompressorPerRoute. A nil field leaves the filter's
+// setting in effect.
 type perRoute struct {
 	filter.NoteList
-	responseEnabled      *wrapperspb.BoolValue // whether they are compressed
+	responseEnabled      *wrapperspb.BoolValue // whether to compress responses
 	removeAcceptEncoding *wrapperspb.BoolValue
 	codec                *codec
 }
@@ -215,7 +224,8 @@ func compileRoute(c *compressorv3.CompressorPerRoute, o Options) (any, error) {
 	return r, nil
 }
 
-// Request compresses the request, and notes what the client takes.
+// Request records the client's Accept-Encoding header for the response, and
+// compresses the request body if that is configured.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	h := &x.Request.Fields
 	m := participant{filter: f, codec: f.codec, responseEnabled: f.response.enabled}
@@ -239,14 +249,16 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	return filter.Continue
 }
 
-// fits tells whether a request is to be compressed.
+// shouldCompressRequest reports whether the body of the request with headers r
+// should be compressed.
 func (d *direction) shouldCompressRequest(r *message.Head) bool {
 	tunnel := r.Upgrade != "" || r.Method == http.MethodConnect
 	return d.enabled && !tunnel && d.isLongEnough(&r.Fields) && d.allowsContentType(&r.Fields) &&
 		!hasHeader(&r.Fields, "content-encoding")
 }
 
-// Response compresses the answer.
+// Response compresses the response body if it is eligible and negotiation
+// selects this filter's encoding.
 func (f *httpFilter) Response(x *filter.Exchange) {
 	c, m := findParticipant(x, f)
 	if m == nil {
@@ -262,7 +274,9 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 	if reason == "" {
 		addVaryHeader(h)
 	}
-	// Envoy counts what clients take before it looks at the rest, unless it has to say why an answer is not compressed.
+	// Envoy updates the Accept-Encoding counters before it checks the other
+	// conditions, unless the status header has to report why a response is not
+	// compressed.
 	chosen := x.HasBody() && longEnough && (reason == "" || !f.statusHeaderEnabled) && c.isSelected(x, m)
 	if chosen && reason == "" && m.startCompression(x, d) {
 		reason = "Compressed;OriginalLength=" + h.Value(header.ContentLength)
@@ -277,10 +291,13 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 	}
 }
 
-// unnamed is a reason that x-envoy-compression-status has no word for.
+// unreportedReason represents any reason for skipping compression that
+// x-envoy-compression-status has no value for.
 const unreportedReason = "-"
 
-// unfit is why an answer that is long enough is not to be compressed whatever the client takes; "": it is.
+// skipReason returns the reason why a sufficiently long response must not be
+// compressed, regardless of the client's Accept-Encoding. It returns "" if the
+// response may be compressed.
 func (f *httpFilter) skipReason(response *message.Head) string {
 	h := &response.Fields
 	switch {
@@ -295,13 +312,15 @@ func (f *httpFilter) skipReason(response *message.Head) string {
 		return "EtagNotAllowed"
 	case hasHeader(h, "content-encoding"):
 		return unreportedReason
-	case slices.Contains(f.uncompressibleCodes, uint32(response.Status)): //nolint:gosec // three digits
+	case slices.Contains(f.uncompressibleCodes, uint32(response.Status)):
+		// A status has three digits.
 		return "StatusCodeNotAllowed"
 	}
 	return ""
 }
 
-// changeEtag makes an etag that names exactly these bytes a weak one, or removes it.
+// adjustEtag weakens or removes a strong ETag, because a strong ETag identifies
+// the exact uncompressed bytes.
 func (f *httpFilter) adjustEtag(h *header.Fields) {
 	tag, ok := h.Get("etag")
 	switch {
@@ -313,7 +332,8 @@ func (f *httpFilter) adjustEtag(h *header.Fields) {
 	}
 }
 
-// vary tells caches that the answer depends on what its client takes.
+// addVaryHeader adds Accept-Encoding to the Vary header in h, so that caches
+// know that the response depends on it.
 func addVaryHeader(h *header.Fields) {
 	const name = "Accept-Encoding"
 	list, ok := h.Joined("vary")
@@ -344,5 +364,5 @@ func listContains(list string, matches func(string) bool) bool {
 	return false
 }
 
-// Finish forgets the request.
+// Finish returns the request's encoders and negotiation state to their pools.
 func (f *httpFilter) Finish(x *filter.Exchange) { releaseNegotiation(x) }

@@ -29,7 +29,9 @@ func buildFilter(t testing.TB, stats *metrics.Stats, library, config string) fil
 		ParseJSON(t, &compressorv3.Compressor{}, "{"+fmt.Sprintf(libraryTemplate, library, title)+config+"}"))
 }
 
-// answer sends a request through a chain, and an answer back: a text of some length with the given headers. It returns the answer's head.
+// roundTrip passes a request and a text/plain response through chain. The
+// response has the given length, unless that is negative, and the given header
+// names and values. roundTrip returns the exchange and the response headers.
 func roundTrip(
 	t testing.TB, chain []filter.HTTP, accept string, length int, headers ...string,
 ) (*filter.Exchange, *header.Fields) {
@@ -65,7 +67,8 @@ func finishChain(chain []filter.HTTP, x *filter.Exchange) {
 	}
 }
 
-// What was chosen for one request is not chosen for the next.
+// TestPooledNegotiationIsReset verifies that the encoding selected for one
+// request does not leak to the next.
 func TestPooledNegotiationIsReset(t *testing.T) {
 	chain := []filter.HTTP{
 		buildFilter(t, metrics.NewStats(), "gzip", ""), buildFilter(t, metrics.NewStats(), "zstd", ""),
@@ -81,7 +84,8 @@ func TestPooledNegotiationIsReset(t *testing.T) {
 	}
 }
 
-// Each piece can be read when it comes, and the whole is the text.
+// TestEachChunkIsFlushed verifies that each chunk can be decompressed as soon
+// as it arrives, and that the chunks form a valid stream.
 func TestEachChunkIsFlushed(t *testing.T) {
 	chunks := []string{"an event\n", strings.Repeat("a long piece ", 5000), "the last"}
 	for library, reader := range map[string]func(io.Reader) (io.Reader, error){
@@ -89,7 +93,7 @@ func TestEachChunkIsFlushed(t *testing.T) {
 		"zstd": func(r io.Reader) (io.Reader, error) { return zstd.NewReader(r, zstd.WithDecoderConcurrency(1)) },
 	} {
 		chain := []filter.HTTP{buildFilter(t, metrics.NewStats(), library, "")}
-		for range 2 { // the second text is made by the same encoder
+		for range 2 { // the second pass reuses the encoder
 			x, h := roundTrip(t, chain, library, -1)
 			if got, _ := h.Get("content-encoding"); got != library {
 				t.Fatalf("%s: content-encoding %q", library, got)
@@ -115,7 +119,7 @@ func TestEachChunkIsFlushed(t *testing.T) {
 					trailers = &header.Fields{}
 				}
 				b, err := body.Data([]byte(p), trailers)
-				b = bytes.Clone(b) // the reader may leave some of it until more comes
+				b = bytes.Clone(b) // the reader may consume part of it later
 				if err != nil || len(b) > len(p)+100 {
 					t.Fatalf("%s: %d bytes become %d (%v)", library, len(p), len(b), err)
 				}
@@ -137,7 +141,8 @@ func TestEachChunkIsFlushed(t *testing.T) {
 	}
 }
 
-// What Envoy chooses of zstd, and gzip behind it in the chain.
+// TestAcceptEncoding verifies that a chain with zstd followed by gzip selects
+// the same encoding as Envoy.
 func TestAcceptEncoding(t *testing.T) {
 	stats := metrics.NewStats()
 	chain := []filter.HTTP{buildFilter(t, stats, "zstd", ""), buildFilter(t, stats, "gzip", "")}
@@ -172,7 +177,8 @@ func headerValue(h *header.Fields, name string) string {
 	return v
 }
 
-// Why answers stay as they are, as Envoy says it.
+// TestStatusHeader verifies that x-envoy-compression-status reports the same
+// reasons as in Envoy.
 func TestStatusHeader(t *testing.T) {
 	chain := []filter.HTTP{
 		buildFilter(t, metrics.NewStats(), "gzip",
@@ -199,7 +205,8 @@ func TestStatusHeader(t *testing.T) {
 	}
 }
 
-// Without memory, without its library and at routes that say so nothing is compressed.
+// TestBodyStaysUncompressed verifies that nothing is compressed if memory is
+// exhausted, if the route disables the filter or if the library is unavailable.
 func TestBodyStaysUncompressed(t *testing.T) {
 	c := HTTP(Options{Stats: metrics.NewStats()})
 	f := buildFilter(t, metrics.NewStats(), "gzip", `,"request_direction_config":{}`)

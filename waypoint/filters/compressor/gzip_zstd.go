@@ -15,7 +15,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// libraries are those that every program has.
+// builtinLibraries holds the compression libraries that every binary includes.
 var builtinLibraries = map[string]Library{
 	"envoy.extensions.compression.gzip.compressor.v3.Gzip": {Encoding: "gzip", StatName: "gzip", Compile: compileGzip},
 	"envoy.extensions.compression.zstd.compressor.v3.Zstd": {Encoding: "zstd", StatName: "zstd", Compile: compileZstd},
@@ -39,16 +39,18 @@ func compileGzip(config proto.Message) (Settings, error) {
 	flatePool := &sync.Pool{New: func() any {
 		z, err := flate.NewWriter(nil, level)
 		if err != nil {
-			panic(err) // it was well above
+			panic(err) // the level was validated above
 		}
 		return z
 	}}
 	return Settings{New: func(w io.Writer) Writer { return &gzipWriter{out: w, flatePool: flatePool} }}, nil
 }
 
-// gzipWriter writes gzip (RFC 1952). What makes compressing expensive, a megabyte for the text so far, it has only while it compresses: each
-// piece refers to nothing before it. So ten thousand streams that wait for events cost next to nothing, and texts become little longer, since
-// Envoy looks back 4 KiB.
+// A gzipWriter writes the gzip format (RFC 1952). It holds the deflate state,
+// which takes about a megabyte, only while it compresses a chunk, so no chunk
+// refers to earlier data. As a result, ten thousand idle event streams cost
+// almost no memory. The output is only slightly larger than Envoy's, whose
+// window is 4 KiB.
 type gzipWriter struct {
 	out           io.Writer
 	flatePool     *sync.Pool // of *flate.Writer
@@ -72,7 +74,8 @@ func (g *gzipWriter) prepare() error {
 		return nil
 	}
 	g.headerWritten = true
-	_, err := g.out.Write([]byte{0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 255}) // deflate, no flags, no time, an unknown system
+	// Deflate, no flags, no time, unknown OS.
+	_, err := g.out.Write([]byte{0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 255})
 	return err
 }
 
@@ -91,7 +94,7 @@ func (g *gzipWriter) Write(p []byte) (int, error) {
 		return 0, err
 	}
 	g.checksum = crc32.Update(g.checksum, crc32.IEEETable, p)
-	g.size += uint32(len(p)) //nolint:gosec // see size
+	g.size += uint32(len(p)) // gzip stores the size modulo 2³²
 	return g.deflater.Write(p)
 }
 
@@ -116,7 +119,8 @@ func (g *gzipWriter) Close() error {
 	return err
 }
 
-// zstdWindow is how far a text in zstd looks back. With it a Writer keeps less than zstdMemory.
+// zstdWindow is the zstd window size in bytes. With this window, a Writer
+// retains less than zstdMemory bytes.
 const (
 	zstdWindow = 128 << 10
 	zstdMemory = 2 << 20
@@ -139,7 +143,7 @@ func compileZstd(config proto.Message) (Settings, error) {
 	s := Settings{Memory: zstdMemory, New: func(w io.Writer) Writer {
 		z, err := zstd.NewWriter(w, options...)
 		if err != nil {
-			panic(err) // it was well below
+			panic(err) // the options are validated below
 		}
 		return z
 	}}

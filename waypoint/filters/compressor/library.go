@@ -15,11 +15,14 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 )
 
-// Library is a way to compress. It is read once for each configuration.
+// A Library is a compression algorithm that the filter can use. It is compiled
+// once for each configuration.
 type Library struct {
-	// Encoding is its content-encoding, and Stats its name in those of counters.
+	// Encoding is the library's Content-Encoding value. StatName is the
+	// library's name within counter names.
 	Encoding, StatName string
-	// Compile reads a configuration. What it leaves out is in the notes.
+	// Compile compiles the library's configuration. It reports the fields that
+	// it ignores in [Settings.Notes].
 	Compile func(config proto.Message) (Settings, error)
 	// Open is used by the decompressor filter. It may be nil.
 	Open Opener
@@ -29,27 +32,30 @@ type Library struct {
 // reserve with the memory that the reader needs, and fails if reserve does.
 type Opener func(r *bufio.Reader, reserve func(bytes int) error) (io.Reader, error)
 
-// Settings are a library's configuration, compiled.
+// Settings is the compiled configuration of a [Library].
 type Settings struct {
-	// New makes a Writer to w. It is called by many goroutines.
+	// New returns a Writer that writes compressed data to w. It must be safe
+	// for concurrent use.
 	New func(w io.Writer) Writer
-	// Memory is how many bytes a Writer keeps between two calls, at most.
+	// Memory is the maximum number of bytes that a Writer retains between two
+	// calls.
 	Memory int
 	Notes  []string
 }
 
-// Writer compresses what is written to it.
+// A Writer compresses the data that is written to it.
 type Writer interface {
 	io.Writer
-	// Flush writes all that the Writer holds back, so that the other side can read what was written so far.
+	// Flush writes all buffered data, so that the receiver can decompress
+	// everything written so far.
 	Flush() error
-	// Close ends the text.
+	// Close ends the compressed stream.
 	Close() error
-	// Reset makes the Writer compress another text, to w.
+	// Reset prepares the Writer to write a new compressed stream to w.
 	Reset(w io.Writer)
 }
 
-// coding is a library with its configuration.
+// A codec is a configured compression library with its pool of encoders.
 type codec struct {
 	encoding, statName string
 	memory             int
@@ -57,7 +63,8 @@ type codec struct {
 	encoderPool        sync.Pool // of *encoder
 }
 
-// compile reads compressor_library. nil without an error: there is no such library.
+// compileCodec compiles the compressor_library field c. It returns nil and no
+// error if the library is not available.
 func (o *Options) compileCodec(c *corev3.TypedExtensionConfig) (*codec, error) {
 	name := string(c.GetTypedConfig().MessageName())
 	l, ok := builtinLibraries[name]
@@ -89,16 +96,20 @@ func (o *Options) compileCodec(c *corev3.TypedExtensionConfig) (*codec, error) {
 	return k, nil
 }
 
-// encoder is a Writer with what it has written last.
+// An encoder is a [Writer] together with the buffer that holds its most recent
+// output.
 type encoder struct {
 	out bytes.Buffer
 	w   Writer
 }
 
-// longestPiece is how much a body may keep of what it has written last.
+// maxChunkSize is the memory, in bytes, that is reserved for an encoder's most
+// recent output.
 const maxChunkSize = 32 << 10
 
-// compress makes a message's body pass through an encoder, which the member gives back. false: there is no memory for one.
+// startCompression passes the current message's body through a pooled encoder,
+// which [releaseNegotiation] returns to the pool. It returns false if the
+// memory budget has no room for an encoder.
 func (m *participant) startCompression(x *filter.Exchange, d *direction) bool {
 	if !x.Hold(maxChunkSize + m.codec.memory) {
 		return false
@@ -111,13 +122,15 @@ func (m *participant) startCompression(x *filter.Exchange, d *direction) bool {
 	return true
 }
 
-// body is one that is compressed.
+// A compressedBody is a [filter.BodyFilter] that compresses the body of a
+// message.
 type compressedBody struct {
 	*direction
 	*encoder
 }
 
-// Data compresses a piece, whole.
+// Data compresses the chunk p and flushes the encoder, so that the result
+// contains all of p.
 func (b *compressedBody) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 	b.out.Reset()
 	_, err := b.w.Write(p)

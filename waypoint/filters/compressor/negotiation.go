@@ -10,26 +10,29 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// choice is what the compressors of a chain decide together: which of them compresses an answer.
+// A negotiation is the per-request state that all compressor filters in a chain
+// share to decide which of them compresses the response.
 type negotiation struct {
-	participants []participant // in the chain's order
+	participants []participant // in filter chain order
 	decided      bool
 	encoding     string
 	outcome      negotiationOutcome
 }
 
-// member is a compressor that has seen the request.
+// A participant is the per-request state of a compressor filter that has seen
+// the request.
 type participant struct {
 	filter            *httpFilter
 	codec             *codec
-	responseEnabled   bool   // they are to be compressed
-	acceptEncoding    string // the client's accept-encoding
-	hasAcceptEncoding bool   // there is one
+	responseEnabled   bool   // response compression is enabled
+	acceptEncoding    string // the request's Accept-Encoding value
+	hasAcceptEncoding bool
 
-	encoders []*encoder // of the request, and of the answer
+	encoders []*encoder // for the request and the response
 }
 
-// reason is what counters say of a choice.
+// A negotiationOutcome is the result of evaluating Accept-Encoding. Each
+// outcome has a counter.
 type negotiationOutcome uint8
 
 const (
@@ -37,11 +40,12 @@ const (
 	outcomeIdentity
 	outcomeWildcard
 	outcomeUsed
-	outcomeOvershadowed // another compressor is used
+	outcomeOvershadowed // another compressor was selected
 	numOutcomes
 )
 
-// counters are those of a compressor's answers that go by accept-encoding.
+// negotiationCounters holds a compressor's counters for the results of
+// Accept-Encoding negotiation and for responses skipped because of their ETag.
 type negotiationCounters struct {
 	noAcceptHeader, skippedForETag *metrics.Counter
 	byOutcome                      [numOutcomes]*metrics.Counter
@@ -58,7 +62,9 @@ func newNegotiationCounters(stats *metrics.Stats, base string) negotiationCounte
 
 var negotiationPool = sync.Pool{New: func() any { return new(negotiation) }}
 
-// together is the owner of a request's choice, which belongs to no single filter.
+// negotiationKey is the key under which a request's [negotiation] is stored in
+// the exchange. A separate key is needed because the negotiation belongs to no
+// single filter.
 type negotiationKey struct{}
 
 func joinNegotiation(x *filter.Exchange, m participant) {
@@ -98,7 +104,9 @@ func findParticipant(x *filter.Exchange, f *httpFilter) (*negotiation, *particip
 	return nil, nil
 }
 
-// chooses tells whether m is to compress the answer. The first that asks, the last of the chain, decides for all.
+// isSelected reports whether the compressor m should compress the response. The
+// first call, which is made for the last compressor in the chain, selects the
+// encoding for all compressors.
 func (c *negotiation) isSelected(x *filter.Exchange, m *participant) bool {
 	count := &m.filter.counters
 	if !m.hasAcceptEncoding {
@@ -117,10 +125,12 @@ func (c *negotiation) isSelected(x *filter.Exchange, m *participant) bool {
 	return selected
 }
 
-// choose reads accept-encoding as Envoy does: names are compared as they stand, and of those with the highest weight the first counts, or
-// the last whose compressor is to be preferred.
+// selectEncoding returns the response encoding for the Accept-Encoding value
+// accept, following Envoy's rules. Names are case-sensitive. Among the
+// encodings with the highest weight, the first wins, unless some of them have
+// choose_first set, in which case the last of those wins.
 func (c *negotiation) selectEncoding(x *filter.Exchange, accept string) (string, negotiationOutcome) {
-	var available []string // encodings of those that compress this content type
+	var available []string // encodings enabled for this content type
 	var preferred []string
 	for i := range c.participants {
 		m := &c.participants[i]
@@ -152,7 +162,7 @@ func (c *negotiation) selectEncoding(x *filter.Exchange, accept string) (string,
 	}
 	candidates := slices.DeleteFunc(available, func(name string) bool {
 		return slices.Contains(offers, offer{name, 0})
-	}) // weight 0: not this one
+	}) // weight 0 excludes an encoding
 	if len(candidates) == 0 {
 		return "", outcomeInvalid
 	}

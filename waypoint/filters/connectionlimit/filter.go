@@ -1,14 +1,18 @@
-// Package connectionlimit bounds how many connections are open at the same time.
+// Package connectionlimit implements Envoy's connection limit filter, which
+// limits the number of concurrent TCP sessions.
 //
-// What it does: closes a new TCP session when as many as are allowed are open, after a delay if one is configured. One that is open when the filter comes, or
-// changes, is not counted, as in Envoy.
+// When the limit has been reached, the filter closes new sessions, after a
+// delay if one is configured. As in Envoy, it does not count sessions that were
+// already open when the filter was added or changed.
 //
-// Configured by: envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit, before tcp_proxy. Refuses: a chain for HTTP, whose tunnels come and go
-// without being sessions; connection pools of a DestinationRule bound those.
+// The filter is configured by
+// envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit and must
+// precede tcp_proxy. In an HTTP chain the proxy fails closed, because HTTP
+// tunnels are not tracked as sessions. Use the connection pool settings of a
+// DestinationRule to limit HTTP traffic.
 //
-// Writes: details over_connection_limit; counter connection_limit.<stat_prefix>.limited_connections.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// A rejected session has the details over_connection_limit and is counted in
+// connection_limit.<stat_prefix>.limited_connections.
 package connectionlimit
 
 import (
@@ -25,7 +29,8 @@ import (
 	limitv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/connection_limit/v3"
 )
 
-// Network returns the compiler.
+// Network returns the filter's compiler. The filter registers its counter in
+// stats.
 func Network(stats *metrics.Stats) filter.Compiler[filter.Network] {
 	return filter.NewCompiler(func(name filter.Named, c *limitv3.ConnectionLimit) (filter.Network, error) {
 		return &networkFilter{
@@ -45,10 +50,10 @@ type networkFilter struct {
 	limited        *metrics.Counter
 
 	mu        sync.Mutex
-	openConns map[uint64]bool // connections, by their numbers
+	openConns map[uint64]bool // keyed by connection ID
 }
 
-// SessionsOnly implements [filter.SessionFilter].
+// TCPOnly implements [filter.TCPOnlyFilter].
 func (f *networkFilter) TCPOnly() {}
 
 func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
@@ -58,7 +63,8 @@ func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	full := uint64(len(f.openConns)) >= f.maxConnections
-	f.openConns[c.ID] = true // one that is held before it is closed counts too, as in Envoy
+	// As in Envoy, a rejected connection also counts until it is closed.
+	f.openConns[c.ID] = true
 	if !full {
 		return nil
 	}
@@ -67,7 +73,7 @@ func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
 		Reason: fmt.Sprintf("reached the limit of %d open connections set by filter %s", f.maxConnections, f.Name())}
 }
 
-// Report hears of the session's end.
+// Report stops counting a session when it closes.
 func (f *networkFilter) Report(r *telemetry.Record, phase filter.SessionPhase) {
 	if phase == filter.SessionClosed {
 		f.mu.Lock()
@@ -76,5 +82,5 @@ func (f *networkFilter) Report(r *telemetry.Record, phase filter.SessionPhase) {
 	}
 }
 
-// Interval is that of a filter that needs no reports in between.
+// Interval returns 0, because the filter needs no periodic reports.
 func (f *networkFilter) Interval() time.Duration { return 0 }

@@ -1,19 +1,25 @@
-// Package cors answers browsers' preflight requests and marks answers that another origin may read.
+// Package cors implements Envoy's CORS filter.
 //
-// What it does: a request with an Origin is compared with the route's policy. A preflight (OPTIONS with
-// Access-Control-Request-Method) is answered here; any other request goes on, and its answer gets the headers that let the
-// browser hand it to a page of that origin. Nothing is denied: it is the browser that enforces CORS.
+// The filter compares a request's Origin header with the route's policy. It
+// responds to a preflight request (OPTIONS with Access-Control-Request-Method)
+// itself. It forwards any other request and adds the response headers that let
+// the browser expose the response to that origin. The filter never denies a
+// request, because the browser enforces CORS.
 //
-// Configured by: envoy.extensions.filters.http.cors.v3.Cors (empty), and at routes envoy.extensions.filters.http.cors.v3.CorsPolicy,
-// all fields. Envoy takes each field from the most specific of route, virtual host and route configuration that has it; here
-// the most specific policy counts as a whole, which is the same for what istiod sends (policies at routes only).
-// Refuses: string matchers that are not known. Notes: the runtime keys of filter_enabled and shadow_enabled, since there is no
-// runtime.
+// The filter is configured by the empty message
+// envoy.extensions.filters.http.cors.v3.Cors, and per route by CorsPolicy, of
+// which all fields are supported. Envoy takes each field from the most specific
+// level that sets it (route, virtual host or route configuration). This filter
+// uses the most specific policy as a whole. The result is the same with istiod,
+// which sets policies only on routes.
 //
-// Writes: access-control-* response headers; preflights are answered with 200 and details cors_response; counters
-// http.cors.origin_valid and origin_invalid.
+// The proxy fails closed on an unknown string matcher. It reports and ignores
+// the runtime keys of filter_enabled and shadow_enabled, because it has no
+// Envoy runtime.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// The filter sets the access-control-* response headers. A preflight response
+// has status 200 and the details cors_response. The counters are
+// http.cors.origin_valid and http.cors.origin_invalid.
 package cors
 
 import (
@@ -32,7 +38,8 @@ import (
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 )
 
-// HTTP returns the compiler. Counters go to stats.
+// HTTP returns the filter's compiler. The filter registers its counters in
+// stats.
 func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] { return newCompiler(stats, rand.Uint64N) }
 
 func newCompiler(stats *metrics.Stats, randN func(n uint64) uint64) filter.Compiler[filter.HTTP] {
@@ -44,15 +51,16 @@ func newCompiler(stats *metrics.Stats, randN func(n uint64) uint64) filter.Compi
 	return filter.WithPerRoute(out, compile)
 }
 
-// policy is a compiled CorsPolicy.
+// A policy is a compiled CorsPolicy.
 type policy struct {
 	filter.NoteList
 	origins                    route.NameMatcher
-	allowMethods, allowHeaders string // "*" echoes what is asked for
+	allowMethods, allowHeaders string // "*" echoes the requested values
 	exposeHeaders, maxAge      string
 	allowCredentials           bool
 	allowPrivateNetwork        bool
-	// forward sends preflights of origins that are not allowed on to the backend.
+	// forwardUnmatched makes the filter forward preflight requests from
+	// disallowed origins upstream.
 	forwardUnmatched bool
 	enabled, shadow  callout.Fraction
 }
@@ -63,7 +71,8 @@ func compile(c *corsv3.CorsPolicy) (*policy, error) {
 		maxAge:              c.GetMaxAge(),
 		allowCredentials:    c.GetAllowCredentials().GetValue(),
 		allowPrivateNetwork: c.GetAllowPrivateNetworkAccess().GetValue(),
-		forwardUnmatched:    xdsvalue.Or(c.GetForwardNotMatchingPreflights(), true), // Envoy's default
+		// Envoy's default.
+		forwardUnmatched: xdsvalue.Or(c.GetForwardNotMatchingPreflights(), true),
 	}
 	p.enabled, p.shadow = p.compileFraction("filter_enabled", c.GetFilterEnabled(), callout.AllRequests),
 		p.compileFraction("shadow_enabled", c.GetShadowEnabled(), callout.Fraction{})
@@ -85,7 +94,8 @@ func (p *policy) compileFraction(
 	return callout.RuntimeFraction(f, fallback)
 }
 
-// allows tells whether an origin may see the answers. A matcher that matches "*" matches everybody.
+// allowsOrigin reports whether origin o may read responses. A matcher that
+// matches "*" allows every origin.
 func (p *policy) allowsOrigin(o string) bool { return p.origins.Match("*") || p.origins.Match(o) }
 
 type httpFilter struct {
@@ -94,13 +104,15 @@ type httpFilter struct {
 	originValid, originInvalid *metrics.Counter
 }
 
-// allowed is kept for the response of a request from an origin that is allowed.
+// An allowedOrigin is the state that the filter keeps from a request with an
+// allowed origin until the response.
 type allowedOrigin struct {
 	policy *policy
 	origin string
 }
 
-// Request answers preflights.
+// Request checks the request's origin against the route's policy and responds
+// to preflight requests.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	p, ok := x.PerRoute(f.Name()).(*policy)
 	if !ok {
@@ -135,8 +147,10 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	})
 }
 
-// preflight are the headers of the answer. An origin that is not allowed gets them too, without its name: the browser then
-// refuses.
+// preflightHeaders returns the headers of a preflight response as alternating
+// names and values. If ok is false, the origin is not allowed and
+// access-control-allow-origin is omitted, which makes the browser block the
+// request.
 func (p *policy) preflightHeaders(x *filter.Exchange, origin string, ok bool, method string) (h []string) {
 	if ok {
 		h = append(h, "access-control-allow-origin", origin)
@@ -165,7 +179,8 @@ func (p *policy) preflightHeaders(x *filter.Exchange, origin string, ok bool, me
 	return h
 }
 
-// Response marks the answer, the preflight's included, as Envoy does.
+// Response adds the CORS headers to the response for an allowed origin. As in
+// Envoy, this includes preflight responses.
 func (f *httpFilter) Response(x *filter.Exchange) {
 	a, ok := x.Local(f).(*allowedOrigin)
 	if !ok {

@@ -13,8 +13,9 @@ import (
 	corsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/cors/v3"
 )
 
-// exchange runs a request, and the response if there is one; the result is the headers of the preflight's answer, or of the
-// backend's, as "name: value" lines.
+// roundTrip passes a request and its response through a filter with the given
+// policy. It returns whether the filter sent a preflight response, and the
+// response headers as "name: value" lines.
 func roundTrip(
 	t *testing.T, stats *metrics.Stats, policy, method string, headers ...string,
 ) (preflight bool, responseHeaders []string) {
@@ -47,7 +48,8 @@ func roundTrip(
 	return preflight, responseHeaders
 }
 
-// istiod sends filter_enabled 100 % and, by default, forward_not_matching_preflights.
+// istiodPolicy is a policy as istiod sends it, with filter_enabled at 100% and
+// forward_not_matching_preflights at its default.
 const istiodPolicy = `{"allow_origin_string_match":[{"exact":"https://a.example"}],"allow_methods":"GET,POST","allow_headers":"x-a,x-b",
 	"expose_headers":"x-c","max_age":"86400","allow_credentials":true,"filter_enabled":{"default_value":{"numerator":100}}}`
 

@@ -1,13 +1,17 @@
-// Package csrf refuses requests that a page of another site has had a browser make.
+// Package csrf implements Envoy's CSRF filter, which denies requests that a
+// page on another site made a browser send.
 //
-// What it does: of a POST, PUT, PATCH or DELETE it compares where it comes from, by Origin or else Referer, with the host that it is for.
+// For POST, PUT, PATCH and DELETE requests, the filter compares the source
+// origin with the request's host. The source origin is taken from the Origin
+// header, or from Referer if Origin is absent.
 //
-// Configured by: envoy.extensions.filters.http.csrf.v3.CsrfPolicy, at the filter and at routes in its place: all fields, save that there is no runtime. Refuses: string
-// matchers that are not known.
+// The filter is configured by envoy.extensions.filters.http.csrf.v3.CsrfPolicy,
+// and a route can replace that policy. All fields except runtime keys are
+// supported. The proxy fails closed on an unknown string matcher.
 //
-// Writes: a 403 with details csrf_origin_mismatch; counters http.<prefix>.csrf.missing_source_origin, request_invalid and request_valid.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// A denied request gets 403 with the details csrf_origin_mismatch. The counters
+// are http.<prefix>.csrf.missing_source_origin, request_invalid and
+// request_valid.
 package csrf
 
 import (
@@ -25,7 +29,8 @@ import (
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 )
 
-// HTTP returns the compiler.
+// HTTP returns the filter's compiler. The filter registers its counters in
+// stats.
 func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
 	out := filter.NewStatsCompiler(func(base string, name filter.Named, c *csrfv3.CsrfPolicy) (filter.HTTP, error) {
 		p, err := compile(c)
@@ -39,7 +44,7 @@ func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
 
 type policy struct {
 	enabled, shadow   callout.Fraction
-	additionalOrigins route.NameMatcher // hosts that may send requests, too
+	additionalOrigins route.NameMatcher // other hosts that may send requests
 }
 
 func compile(c *csrfv3.CsrfPolicy) (*policy, error) {
@@ -95,7 +100,8 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	})
 }
 
-// host is that of a page, with its port; "": there is none, as in the origin "null".
+// hostFromURL returns the host and port of an HTTP or HTTPS URL. It returns ""
+// for any other value, such as the origin "null".
 func hostFromURL(rawURL string) string {
 	if u, err := url.Parse(rawURL); err == nil && (u.Scheme == "http" || u.Scheme == "https") {
 		return u.Host

@@ -15,13 +15,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
-// inputBuffer is how much compressed data is read ahead. Envoy applies the ratio
-// limit to reads of a similar size.
+// inputBufferSize is the number of compressed bytes that are read ahead. Envoy
+// applies the ratio limit to reads of a similar size.
 const inputBufferSize = 32 << 10
 
 var errNoMemory = errors.New("not enough memory to decompress the body")
 
-// input counts the compressed bytes and remembers why the source failed.
+// A countingReader counts the compressed bytes read from a body and records the
+// body's read error.
 type countingReader struct {
 	source filter.BodySource
 	bytes  uint64
@@ -30,14 +31,15 @@ type countingReader struct {
 
 func (in *countingReader) Read(p []byte) (int, error) {
 	n, err := in.source.Read(p)
-	in.bytes += uint64(n) //nolint:gosec // Never negative.
+	in.bytes += uint64(n) // Never negative.
 	if err != nil && err != io.EOF {
 		in.err = err
 	}
 	return n, err
 }
 
-// body is the decompressed body of one message. It implements [filter.Source].
+// A decompressedBody is the decompressed body of one message. It implements
+// [filter.BodySource].
 type decompressedBody struct {
 	filter      *httpFilter
 	direction   *direction
@@ -59,9 +61,9 @@ func (b *decompressedBody) Read(p []byte) (int, error) {
 	}
 	before := b.input.bytes
 	n, err := b.decode(p)
-	b.outputBytes += uint64(n) //nolint:gosec // Never negative.
+	b.outputBytes += uint64(n) // Never negative.
 	b.direction.compressedBytes.Add(b.input.bytes - before)
-	b.direction.uncompressedBytes.Add(uint64(n)) //nolint:gosec // Never negative.
+	b.direction.uncompressedBytes.Add(uint64(n)) // Never negative.
 	switch lib := &b.filter.library; {
 	case b.input.err != nil:
 		n, b.err = 0, b.input.err
@@ -140,8 +142,8 @@ func (b *decompressedBody) release() {
 	b.reserved, b.released = 0, true
 }
 
-// Buffered reports no data, because only decoding can tell whether the buffered
-// input yields any.
+// Buffered always reports zero bytes, because only decoding can determine
+// whether the buffered input yields any output.
 func (b *decompressedBody) Buffered() (n int, complete bool) { return 0, b.err == io.EOF }
 
 func (b *decompressedBody) Trailer() *header.Fields {

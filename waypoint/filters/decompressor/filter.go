@@ -1,17 +1,14 @@
-// Package decompressor implements Envoy's decompressor filter for gzip, zstd and
-// Brotli. Later filters and the peer see the decompressed body.
+// Package decompressor implements Envoy's decompressor filter for gzip, zstd
+// and Brotli. Later filters and the peer see the decompressed body.
 //
-// A message is decompressed if its first content coding is the library's, unless
-// it has Cache-Control: no-transform. The filter removes that coding and
+// A message is decompressed if its first content coding is the library's,
+// unless it has Cache-Control: no-transform. The filter removes that coding and
 // Content-Length, and adds trailers with the byte counts.
 //
 // The body is decompressed as it is read, so only the decoder's window stays in
 // memory. That window counts against the memory budget. If the body is invalid
 // or expands by more than the allowed ratio, a request is rejected and a
 // response is reset. Envoy instead forwards the truncated body.
-//
-// It is internal to the proxy and may change in any release; see
-// docs/reference/compatibility.md.
 package decompressor
 
 import (
@@ -35,7 +32,8 @@ type Options struct {
 	Stats *metrics.Stats
 	// Budget limits the memory of all decoders. A nil Budget is unlimited.
 	Budget *h2.Budget
-	// Libraries are the optional compression libraries; see [compressor.Options].
+	// Libraries are the optional compression libraries; see
+	// [compressor.Options].
 	Libraries map[string]compressor.Library
 }
 
@@ -107,8 +105,8 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 // Response implements [filter.Responder].
 func (f *httpFilter) Response(x *filter.Exchange) { f.decompress(x, &x.Response.Fields, &f.response) }
 
-// decompress replaces the body of the current message, whose headers are fields,
-// if the filter applies to it.
+// decompress replaces the body of the current message, whose headers are
+// fields, if the filter applies to it.
 func (f *httpFilter) decompress(x *filter.Exchange, fields *header.Fields, d *direction) {
 	if !x.HasBody() || x.Request.Upgrade != "" || x.Request.Method == http.MethodConnect {
 		return
@@ -141,7 +139,7 @@ func hasNoTransform(fields *header.Fields) bool {
 	})
 }
 
-// tokens returns the non-empty elements of a comma-separated header.
+// headerTokens returns the non-empty elements of a comma-separated header.
 func headerTokens(fields *header.Fields, name string) (list []string) {
 	value, _ := fields.Joined(name)
 	for t := range strings.SplitSeq(value, ",") {

@@ -63,14 +63,15 @@ func (c coding) buildFilter(t *testing.T, budget *h2.Budget, settings string) fi
 	}), "f", config)
 }
 
-// source is a compressed body that arrives through a reader.
+// A readerSource supplies a compressed body from an io.Reader.
 type readerSource struct{ io.Reader }
 
 func (readerSource) Buffered() (int, bool)   { return 0, false }
 func (readerSource) Trailer() *header.Fields { return nil }
 func (readerSource) Close()                  {}
 
-// start passes a request through the filter and returns its decompressed body.
+// startRequest passes a request through the filter and returns its decompressed
+// body.
 func (c coding) startRequest(
 	t *testing.T, budget *h2.Budget, compressed io.Reader,
 ) (filter.BodySource, *filtertest.FakeCallbacks) {
@@ -140,8 +141,8 @@ func TestDecompressBody(t *testing.T) {
 	}
 }
 
-// A flushed event must be readable before more input arrives, and the decoder's
-// memory must be reserved until the request ends.
+// TestStreaming verifies that a flushed event is readable before more input
+// arrives, and that the decoder's memory stays reserved until the request ends.
 func TestStreaming(t *testing.T) {
 	for _, c := range codings() {
 		var compressed bytes.Buffer

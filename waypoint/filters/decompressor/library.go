@@ -36,12 +36,12 @@ const (
 type library struct {
 	encoding, statName string
 	open               compressor.Opener
-	// The output may be at most ratio times the input plus chunkSize bytes. Envoy
-	// checks the ratio once per chunk, so it never limits a small body.
+	// The output may be at most maxRatio times the input plus chunkSize bytes.
+	// Envoy checks the ratio once per chunk, so it never limits a small body.
 	maxRatio, chunkSize uint64
 }
 
-// library compiles the configuration of a decompressor library.
+// compileLibrary compiles the configuration of a decompressor library.
 func (o Options) compileLibrary(config *anypb.Any) (library, error) {
 	m, err := config.UnmarshalNew()
 	if err != nil {
@@ -84,7 +84,8 @@ func openGzip(r *bufio.Reader, reserve func(bytes int) error) (io.Reader, error)
 // that needs a larger window is an error.
 func openZstd(r *bufio.Reader, reserve func(bytes int) error) (io.Reader, error) {
 	var frame zstd.Header
-	for n := 1; ; n++ { // Peeking further than the header could wait for the next chunk.
+	// Peeking further than the header could wait for the next chunk.
+	for n := 1; ; n++ {
 		start, err := r.Peek(n)
 		if err != nil {
 			return nil, err
@@ -103,10 +104,12 @@ func openZstd(r *bufio.Reader, reserve func(bytes int) error) (io.Reader, error)
 		return nil, zstd.ErrWindowSizeExceeded
 	}
 	window = max(window, zstdBuffers)
-	if err := reserve(2*int(window) + zstdBuffers); err != nil { // The decoder keeps up to two windows.
+	// The decoder keeps up to two windows.
+	if err := reserve(2*int(window) + zstdBuffers); err != nil {
 		return nil, err
 	}
-	// With a concurrency of 1, the decoder starts no goroutine and needs no Close.
+	// With a concurrency of 1, the decoder starts no goroutine and needs no
+	// Close.
 	return zstd.NewReader(r, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true),
 		zstd.WithDecoderMaxWindow(window))
 }

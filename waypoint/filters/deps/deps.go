@@ -1,6 +1,5 @@
-// Package proxy has what filters take from the rest of the program.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// Package deps holds the dependencies that filters need from the rest of the
+// proxy.
 package deps
 
 import (
@@ -14,26 +13,32 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
-// Parts are for filters that need more than counters. Each uses those that concern it.
+// Deps holds the dependencies of filters that need more than counters. Each
+// filter uses only some of them.
 type Deps struct {
 	Stats *metrics.Stats
-	// Routes are for what routes have in their configuration, too: formats, expressions, and the node's name.
+	// Routes holds the options for settings that filters have in common with
+	// routes: format strings, expressions and the node's name.
 	Routes route.Options
-	// Clusters lead to the services that filters ask, and Services is told when one begins to fail, and when it is well again. nil: nobody is.
+	// Clusters provides connections to the external services that filters call.
+	// Services tracks when those services fail and recover, and may be nil.
 	Clusters *cluster.Manager
 	Services *callout.OutageTracker
-	// Decisions and Denials are told what authorization services decide. nil: nobody is.
+	// Decisions and Denials record the decisions of authorization services.
+	// Both may be nil.
 	Decisions *metrics.Decisions
 	Denials   *rbac.DenialLogger
-	// Budget accounts for memory that outlives a request, such as the state of a
-	// script. Memory of a single request is reserved with Exchange.Hold, which
-	// draws on the same budget. A nil Budget is unlimited.
+	// Budget accounts for memory that outlives a request, such as the state of
+	// a script. Memory of a single request is reserved with Exchange.Hold,
+	// which draws on the same budget. A nil Budget is unlimited.
 	Budget *h2.Budget
-	// Log gets what scripts log, their mistakes, and what few need to know. nil: silence.
+	// Log receives script output, script errors and other rarely needed
+	// messages. If it is nil, they are discarded.
 	Log *slog.Logger
 }
 
-// WithDefaults returns a copy for the filters of one compiler to share, in which Log and Denials are there.
+// WithDefaults returns a copy of p in which Log and Denials are not nil. All
+// filters of one compiler share the copy.
 func (p Deps) WithDefaults() *Deps {
 	if p.Log == nil {
 		p.Log = slog.New(slog.DiscardHandler)

@@ -9,7 +9,9 @@ import (
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 )
 
-// Where there is a CUSTOM policy, all requests come by, and most are none of its business.
+// TestUnmatchedRequestsDoNotAllocate verifies that a request that no CUSTOM
+// policy matches causes no allocation. All requests pass through the filter,
+// and most do not match.
 func TestUnmatchedRequestsDoNotAllocate(t *testing.T) {
 	f := newTestEnv(t).grpcFilter("grpc",
 		`,"filter_enabled_metadata":{"filter":"envoy.filters.http.rbac","path":[{"key":"istio_ext_authz_shadow_effective_policy_id"}],"value":{"string_match":{"prefix":"istio-ext-authz"}}}`)

@@ -46,12 +46,15 @@ import (
 
 var update = flag.Bool("update", false, "rewrite testdata/cases.txt")
 
-// shared are the cases that e2e/extauthz holds beside a real Envoy. What they come to here is in testdata/cases.txt, so that a change shows without one.
+// sharedCasesFile holds the cases that the end-to-end tests compare with a real
+// Envoy. Their results here are in testdata/cases.txt, so that a change is
+// noticed without running Envoy.
 const sharedCasesFile = "../../../e2e/parity/extauthz/testdata/cases.yaml"
 
 type jsonObject = map[string]any
 
-// sharedService says what the last part of a request's path names, over gRPC and over HTTP.
+// scriptedService is an authorization service over gRPC and HTTP. The last
+// segment of a request's path selects its response.
 type scriptedService struct {
 	servicev3.UnimplementedAuthorizationServer
 	GRPC map[string]jsonObject
@@ -67,7 +70,10 @@ type scriptedService struct {
 	}
 	lastRequest atomic.Value // a string
 	mu          sync.Mutex
-	firstPeers  *servicev3.AttributeContext // of the first question: the others are shown without them, if they are the same
+	// firstPeers holds the attributes of the first check request. Later
+	// requests are recorded without their source and destination if those are
+	// the same.
+	firstPeers *servicev3.AttributeContext
 }
 
 func (s *scriptedService) Check(ctx context.Context, q *servicev3.CheckRequest) (*servicev3.CheckResponse, error) {
@@ -121,10 +127,10 @@ func (s *scriptedService) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.Header()[http.CanonicalHeaderKey(k)] = v
 	}
 	w.WriteHeader(a.Status)
-	_, _ = io.WriteString(w, a.Body) // a proxy that has gone tells itself
+	_, _ = io.WriteString(w, a.Body) // the proxy reports its own errors
 }
 
-// canonical is JSON that does not change between runs.
+// canonicalJSON returns m as JSON that does not change between runs.
 func canonicalJSON(m proto.Message) string {
 	text, err := protojson.Marshal(m)
 	var sorted any
@@ -137,7 +143,7 @@ func canonicalJSON(m proto.Message) string {
 	return string(text)
 }
 
-// inMemory is a network that has its listeners by address.
+// inMemoryNetwork is a dialer for in-memory listeners, keyed by address.
 type inMemoryNetwork map[string]*bufconn.Listener
 
 func (n inMemoryNetwork) DialContext(ctx context.Context, _, address string) (net.Conn, error) {
@@ -147,7 +153,9 @@ func (n inMemoryNetwork) DialContext(ctx context.Context, _, address string) (ne
 	return nil, syscall.ECONNREFUSED
 }
 
-// Time is simulated: some cases have a timeout of 0.3 s, which only a service that hangs may exceed.
+// TestSharedCases compares the results of the shared cases with
+// testdata/cases.txt. It uses simulated time, because some cases have a timeout
+// of 0.3 s that only a hanging service may exceed.
 func TestSharedCases(t *testing.T) { synctest.Test(t, runSharedCases) }
 
 func runSharedCases(t *testing.T) {
@@ -165,9 +173,9 @@ func runSharedCases(t *testing.T) {
 	network := cluster.Options{Dialer: inMemoryNetwork{at(2).String(): overGRPC, at(3).String(): overHTTP}}
 	server := grpc.NewServer()
 	servicev3.RegisterAuthorizationServer(server, s)
-	go func() { _ = server.Serve(overGRPC) }() // ends with Stop
+	go func() { _ = server.Serve(overGRPC) }() // returns after Stop
 	t.Cleanup(server.Stop)
-	go func() { _ = http.Serve(overHTTP, s) }() //nolint:gosec // ends with the listener
+	go func() { _ = http.Serve(overHTTP, s) }() // returns when the listener closes
 	o := deps.Deps{
 		Stats: metrics.NewStats(), Clusters: newClusterManagerWith(t, network,
 			staticCluster("authz", at(2), compiled.UpstreamHTTP2),
@@ -236,7 +244,7 @@ func asJSON(t *testing.T, o jsonObject) string {
 	return string(text)
 }
 
-// shortened leaves the ends of what is long, and how long it is.
+// abbreviate replaces the middle of a long string with the string's length.
 func abbreviate(s string) string {
 	if len(s) <= 4000 {
 		return s
@@ -244,7 +252,8 @@ func abbreviate(s string) string {
 	return fmt.Sprintf("%s … %d bytes … %s", s[:200], len(s), s[len(s)-200:])
 }
 
-// exchangeOf reads "header=value … METHOD /path body", as e2e/extauthz does.
+// parseExchange builds an exchange from a request in the form "header=value ...
+// METHOD /path body", which the end-to-end tests also use.
 func parseExchange(request string) *filter.Exchange {
 	method, path, body := http.MethodGet, "", ""
 	var headers []string
@@ -278,7 +287,8 @@ func parseExchange(request string) *filter.Exchange {
 	return x
 }
 
-// pairs writes name, value, name, value as lines.
+// formatHeaders formats a list of alternating names and values as " name=value"
+// pairs.
 func formatHeaders(list []string) (all string) {
 	for i := 0; i+1 < len(list); i += 2 {
 		all += " " + list[i] + "=" + list[i+1]
@@ -286,7 +296,8 @@ func formatHeaders(list []string) (all string) {
 	return all
 }
 
-// run takes a request through the filter, and says what came of it.
+// runAndDescribe passes a request through the filter and returns a description
+// of the result.
 func runAndDescribe(f filter.HTTP, x *filter.Exchange) string {
 	lines := func(h *header.Fields) (all string) {
 		h.Lines(func(name, value string) bool { all += " " + name + "=" + value; return true })

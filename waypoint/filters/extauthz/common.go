@@ -20,22 +20,23 @@ import (
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 )
 
-// common is what the filters for requests and for connections have in common.
+// baseFilter holds the state that the HTTP filter and the network filter share.
 type baseFilter struct {
 	*deps.Deps
 	filter.Named
-	enabledMatcher *route.MetadataMatch // filter_enabled_metadata; nil: always
+	enabledMatcher *route.MetadataMatch // filter_enabled_metadata; may be nil
 	failOpen       bool
-	shadow         bool // shadow_mode: everybody passes
+	shadow         bool // shadow_mode: denials are not enforced
 
-	// What the service is told.
+	// These fields select the optional information that is sent to the service.
 	includeCertificate, includeTLSSession bool
 	metadataNamespaces                    []string // metadata_context_namespaces
 
-	decisionCache sync.Map // ruled → *rbac.Verdict
+	decisionCache sync.Map // maps decisionKey to *rbac.PolicyOutcome
 }
 
-// configuration is that of either.
+// baseConfig is the configuration that the HTTP filter and the network filter
+// have in common.
 type baseConfig interface {
 	GetFilterEnabledMetadata() *matcherv3.MetadataMatcher
 	GetFailureModeAllow() bool
@@ -62,12 +63,15 @@ func newBaseFilter(name filter.Named, c baseConfig, o *deps.Deps) (f *baseFilter
 	return f, wrapFieldError("filter_enabled_metadata", err)
 }
 
-// note takes the outcome of a question, for the log.
+// recordCallResult records whether a call to the service in cluster failed, for
+// the log and the list of problems.
 func (f *baseFilter) recordCallResult(cluster string, err error) {
 	f.Services.RecordCall("the authorization service", cluster, !f.failOpen && !f.shadow, err)
 }
 
-// policy is the one that wants the service to be asked: the RBAC filter before this one has found it.
+// matchedPolicy returns the ID of the CUSTOM policy that triggered the check,
+// or "" if there is none. The preceding RBAC filter has stored the ID in the
+// dynamic metadata m.
 func (f *baseFilter) matchedPolicy(m *filter.Metadata) string {
 	if f.enabledMatcher == nil {
 		return ""
@@ -80,7 +84,9 @@ type decisionKey struct {
 	allowed, dryRun bool
 }
 
-// verdict is something that the service may decide for a policy. There are as many as policies.
+// decisionFor returns the shared description of the service's decision for a
+// policy. The descriptions are cached, and their number is bounded by the
+// number of policies.
 func (f *baseFilter) decisionFor(policy string, allowed, dryRun bool) *rbac.PolicyOutcome {
 	k := decisionKey{policy, allowed, dryRun}
 	if found, ok := f.decisionCache.Load(k); ok {
@@ -94,7 +100,10 @@ func (f *baseFilter) decisionFor(policy string, allowed, dryRun bool) *rbac.Poli
 	return stored.(*rbac.PolicyOutcome)
 }
 
-// describe describes a connection, with metadata of its own or of a request. Who its two ends are is filter state inside a tunnel; Envoy names nobody there.
+// attributeContext returns the attributes of the connection c for a check
+// request. m is the dynamic metadata of the connection or of a request. Inside
+// a tunnel, the principals are read from filter state with the function state;
+// Envoy sends no principals there.
 func (f *baseFilter) attributeContext(
 	c *filter.Conn, state func(key string) (string, bool), m *filter.Metadata,
 ) *servicev3.AttributeContext {

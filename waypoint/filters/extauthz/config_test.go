@@ -14,7 +14,9 @@ import (
 	networkv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/ext_authz/v3"
 )
 
-// A configuration that cannot be honoured makes no filter, so that nobody passes without the question, and the error names the field.
+// TestInvalidConfigIsRejected verifies that an invalid or unsupported
+// configuration produces no filter, so that no request passes unchecked, and
+// that the error names the field.
 func TestInvalidConfigIsRejected(t *testing.T) {
 	o := deps.Deps{Stats: metrics.NewStats()}
 	const (

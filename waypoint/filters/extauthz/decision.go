@@ -17,14 +17,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
-// The details of answers.
+// These are the response code details of the filter's local replies.
 const (
 	detailsDenied  = "ext_authz_denied"
 	detailsError   = "ext_authz_error"
 	detailsInvalid = "ext_authz_invalid"
 )
 
-// Request asks the service.
+// Request implements [filter.HTTP]. If the filter is enabled for the request,
+// it calls the authorization service and applies the decision.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	routeConfig, _ := x.PerRoute(f.Name()).(*perRoute)
 	if routeConfig != nil && routeConfig.disabled {
@@ -68,7 +69,8 @@ func (f *httpFilter) authorize(x *filter.Exchange, routeConfig *perRoute) filter
 		switch {
 		case err != nil:
 			return filter.Abandon
-		case tooLong: // failure_mode_allow does not help, in Envoy neither
+		case tooLong:
+			// As in Envoy, failure_mode_allow does not apply here.
 			reply := callout.PayloadTooLargeReply(strconv.Itoa(settings.limit))
 			reply.Cause = failures.AuthorizationLimit
 			return x.Reply(reply)
@@ -87,7 +89,8 @@ func (f *httpFilter) authorize(x *filter.Exchange, routeConfig *perRoute) filter
 	return f.applyResult(x, a, routeCluster, time.Since(began))
 }
 
-// extensions merges context_extensions: what is more specific wins.
+// contextExtensions returns the merged context_extensions for the request. The
+// more specific configuration takes precedence.
 func (f *httpFilter) contextExtensions(x *filter.Exchange, routeConfig *perRoute) map[string]string {
 	if routeConfig == nil {
 		return nil
@@ -101,7 +104,9 @@ func (f *httpFilter) contextExtensions(x *filter.Exchange, routeConfig *perRoute
 	return out
 }
 
-// obey does what the service says.
+// applyResult allows or denies the request according to the service's result a,
+// and records the decision. routeCluster is the cluster of the request's route,
+// and elapsed is the duration of the call.
 func (f *httpFilter) applyResult(
 	x *filter.Exchange, a *checkResult, routeCluster string, elapsed time.Duration,
 ) filter.Action {
@@ -160,21 +165,25 @@ func (f *httpFilter) applyResult(
 		Cause: failures.AuthorizationService, Reason: a.errorReason})
 }
 
-// invalid answers for a service whose answer cannot be obeyed.
+// rejectInvalidResponse ends the request with a 500 because the service's
+// response cannot be applied.
 func (f *httpFilter) rejectInvalidResponse(x *filter.Exchange, routeCluster, reason string) filter.Action {
 	f.counters.inc("invalid", routeCluster)
 	return f.failClosed(x, http.StatusInternalServerError, detailsInvalid,
 		"invalid response from the authorization service: "+reason)
 }
 
-// refuse answers for a request that may not pass whatever the service says of it, with shadow_mode neither.
+// failClosed ends the request with a local reply regardless of the service's
+// decision, even in shadow_mode.
 func (f *httpFilter) failClosed(x *filter.Exchange, status int, details, reason string) filter.Action {
 	f.recordDecisionAs(x, false, false, reason)
 	return x.Reply(filter.Reply{Status: status, Details: details, Flag: telemetry.FlagUnauthorizedExternalService,
 		Cause: failures.AuthorizationService, Reason: reason})
 }
 
-// keepMetadata takes over the metadata that the service sends; of a request that may pass it also says how long the service took.
+// storeMetadata stores the dynamic metadata that the service has returned. If
+// there is any and the request is allowed, it also stores the duration of the
+// call as ext_authz_duration.
 func (f *httpFilter) storeMetadata(x *filter.Exchange, a *checkResult, elapsed time.Duration) {
 	if len(a.metadata.GetFields()) == 0 {
 		return
@@ -196,7 +205,8 @@ func deniedReason(status int) string {
 	return "denied by the authorization service with status " + strconv.Itoa(status)
 }
 
-// tell writes down what came of the question.
+// recordDecision records the decision for the request in its telemetry record,
+// the metrics and the denial log. In shadow_mode, it is recorded as a dry run.
 func (f *httpFilter) recordDecision(x *filter.Exchange, allowed bool, reason string) {
 	f.recordDecisionAs(x, allowed, f.shadow, reason)
 }
@@ -215,7 +225,8 @@ func (f *httpFilter) recordDecisionAs(x *filter.Exchange, allowed, dryRun bool, 
 	}
 }
 
-// Response changes the response's head as the service said when it let the request pass.
+// Response implements [filter.Responder]. It applies the response header
+// mutations that the service returned when it allowed the request.
 func (f *httpFilter) Response(x *filter.Exchange) {
 	if list, ok := x.Local(f).([]headerMutation); ok {
 		for i := range list {

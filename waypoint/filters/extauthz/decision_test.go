@@ -13,7 +13,8 @@ import (
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 )
 
-// What becomes of a request, and of its response, by what the service says. The endpoint's answer has x-pod=1.
+// TestCheckResponseIsApplied verifies the effect of the service's response on
+// the request and on the upstream response, which has the header x-pod=1.
 func TestCheckResponseIsApplied(t *testing.T) {
 	const (
 		strict, reroute = `,"validate_mutations":true`, `,"clear_route_cache":true`
@@ -37,7 +38,8 @@ func TestCheckResponseIsApplied(t *testing.T) {
 		{"", back("x-pod", `"append_action":"OVERWRITE_IF_EXISTS_OR_ADD"`), passes + "x-pod=2"},
 		{"", back("x-pod", `"append_action":-1`), passes + "x-pod=1"},
 		{"", back("x-pod", `"append":false`), passes + "x-pod=2"},
-		{"", back("x-pod", `"append":true,"append_action":"OVERWRITE_IF_EXISTS"`), passes + "x-pod=1 x-pod=2"}, // the older field comes first
+		// append takes precedence.
+		{"", back("x-pod", `"append":true,"append_action":"OVERWRITE_IF_EXISTS"`), passes + "x-pod=1 x-pod=2"},
 		{"", back("x:", `"append":true`), passes + "x-pod=1"},
 		{"", back("content-length", `"append":true`), passes + "x-pod=1"},
 
@@ -97,7 +99,8 @@ func TestCheckResponseIsApplied(t *testing.T) {
 	}
 }
 
-// Which characters a service may put into a query, and which of them with validate_mutations.
+// TestAllowedQueryCharacters verifies which characters a service may put in a
+// query, with and without validate_mutations.
 func TestAllowedQueryCharacters(t *testing.T) {
 	var plain, strict strings.Builder
 	for i := range 256 {
@@ -121,7 +124,8 @@ func TestAllowedQueryCharacters(t *testing.T) {
 	}
 }
 
-// An answer that cannot be obeyed names the part that is at fault.
+// TestInvalidResponseReason verifies that the failure reason for an invalid
+// response names the offending mutation.
 func TestInvalidResponseReason(t *testing.T) {
 	w := newTestEnv(t)
 	const forbidden = `,"decoder_header_mutation_rules":{"disallow_all":true,"disallow_is_error":true}`
@@ -144,7 +148,9 @@ func TestInvalidResponseReason(t *testing.T) {
 	}
 }
 
-// The record names the policy that had the service asked, or else the filter. It says why a request passed only if somebody wants to know.
+// TestDecisionIsRecorded verifies that the record names the policy that
+// triggered the check, or else the filter. The reason for an allowed request is
+// recorded only on request.
 func TestDecisionIsRecorded(t *testing.T) {
 	const (
 		mark   = "istio-ext-authz-opa-ns[shop]-policy[ask]-rule[0]"
@@ -157,7 +163,7 @@ func TestDecisionIsRecorded(t *testing.T) {
 	for _, c := range []struct {
 		config, response string
 		wanted           telemetry.Details
-		want, policy     string // want is "" without a verdict
+		want, policy     string // want is "" if no decision is recorded
 	}{
 		{``, `{}`, 0, "authz allowed: ", ""},
 		{``, `{}`, telemetry.WantReasons, "authz allowed: " + by + "allowed by the authorization service", ""},
@@ -191,7 +197,8 @@ func TestDecisionIsRecorded(t *testing.T) {
 	}
 }
 
-// The time of policy is measured only where somebody wants it, and from the first filter of policy on.
+// TestPolicyTiming verifies that policy time is measured only on request, and
+// that it starts at the first policy filter.
 func TestPolicyTiming(t *testing.T) {
 	w := newTestEnv(t)
 	w.setResponse(`{}`)
@@ -207,7 +214,8 @@ func TestPolicyTiming(t *testing.T) {
 	}
 }
 
-// Metadata says how long the service took only if the request may pass, and the service has sent some.
+// TestDurationMetadata verifies that ext_authz_duration is set only if the
+// request is allowed and the service has returned metadata.
 func TestDurationMetadata(t *testing.T) {
 	w := newTestEnv(t)
 	for response, want := range map[string]bool{
@@ -223,7 +231,9 @@ func TestDurationMetadata(t *testing.T) {
 	}
 }
 
-// Counters have the filter's stat_prefix, and are kept for the route's cluster too, save those of shadow_mode.
+// TestPerClusterCounters verifies that counter names include the filter's
+// stat_prefix, and that all counters except the shadow counters also exist for
+// the route's cluster.
 func TestPerClusterCounters(t *testing.T) {
 	for _, c := range []struct{ cluster, config, response, want string }{
 		{"", ``, `{}`, "http.ext_authz.ok"},
@@ -248,7 +258,8 @@ func TestPerClusterCounters(t *testing.T) {
 	}
 }
 
-// counted names the counters that are 1.
+// countersAtOne returns the names of the counters whose value is 1, separated
+// by spaces.
 func (w *testEnv) countersAtOne() string {
 	w.t.Helper()
 	var all strings.Builder
@@ -264,19 +275,20 @@ func (w *testEnv) countersAtOne() string {
 	return strings.Join(names, " ")
 }
 
-// How much of a body the service sees. Upgrades and tunnels have none to wait for.
+// TestRequestBodyLimit verifies how much of a body is sent to the service. The
+// filter does not wait for the body of an upgrade or a CONNECT request.
 func TestRequestBodyLimit(t *testing.T) {
 	const whole, part = `{"max_request_bytes":3}`, `{"max_request_bytes":1,"allow_partial_message":true}`
 	w := newTestEnv(t)
 	w.setResponse(`{}`)
 	for _, c := range []struct {
 		settings, method, upgrade, length, body string
-		want                                    string // the body, its size and whether it is partial; or "too long"
+		want                                    string // "body size partial", or "too long"
 	}{
 		{whole, "POST", "", "3", "abc", "abc 0 false"},
 		{whole, "POST", "", "", "abc", "abc 0 false"},
 		{whole, "POST", "", "", "abcd", "too long"},
-		{whole, "POST", "", "4", "a", "too long"}, // the rest is not waited for
+		{whole, "POST", "", "4", "a", "too long"}, // rejected without waiting for the rest
 		{part, "POST", "", "4", "abcd", "a 4 true"},
 		{part, "POST", "", "1", "a", "a 0 false"},
 		{whole, "GET", "websocket", "", "abcd", " 0 "},

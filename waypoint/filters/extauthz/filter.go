@@ -1,28 +1,46 @@
-// Package extauthz asks an authorization service whether a request may pass.
+// Package extauthz implements Envoy's external authorization filters, which
+// enforce AuthorizationPolicies with the action CUSTOM.
 //
-// What it does: AuthorizationPolicy with action CUSTOM. Where filter_enabled and filter_enabled_metadata hold, which for istiod's
-// configuration means that a rule of such a policy matches, it describes the request to the service as the rest of policy sees it, after
-// normalisation, and does what the service says. No answer is no permission: an error, a timeout, an answer that makes no sense, a client
-// that left or a body that is too long lets nothing pass, unless failure_mode_allow is set, which is for failures of the service alone.
+// The filter is active if filter_enabled and filter_enabled_metadata match. In
+// istiod's configuration, that means that a rule of a CUSTOM policy matches.
+// The filter then sends the request to the authorization service as other
+// policies see it, after normalization, and applies the decision. Without a
+// decision, the request does not pass. That applies to an error, a timeout, an
+// invalid response, a client disconnect and an oversized body.
+// failure_mode_allow overrides this only for failures of the service.
 //
-// Configured by: envoy.extensions.filters.http.ext_authz.v3.ExtAuthz, and ExtAuthzPerRoute at routes; fields/fields.txt has the fields. The
-// service is a cluster of the configuration, over gRPC (envoy_grpc) or over HTTP, whose TLS and HBONE hold; or an address (google_grpc). There is no runtime: keys have
-// their default value.
+// The HTTP filter is configured by
+// envoy.extensions.filters.http.ext_authz.v3.ExtAuthz, and by ExtAuthzPerRoute
+// on routes. fields/fields.txt lists the supported fields. The service is
+// either a configured cluster, which is called over gRPC (envoy_grpc) or HTTP
+// with its TLS and HBONE settings, or an address (google_grpc). Envoy's runtime
+// is not supported, so runtime keys have their default values.
 //
-// Refuses: google_grpc with credentials, and what would keep from the service what it may decide by.
+// The filter chain fails closed on google_grpc with credentials, and on
+// unsupported settings that would withhold information that the service may
+// need for its decision.
 //
-// Writes: response flag UAEX with details ext_authz_denied, ext_authz_error or ext_authz_invalid; what the service adds to request and
-// response; dynamic metadata envoy.filters.http.ext_authz; Record.Authz and a line in the log; counters http.<prefix>.ext_authz.* and
-// cluster.<the route's>.ext_authz.*: ok, denied, error, disabled, failure_mode_allowed, invalid. With shadow_mode every request passes; what
-// would have been done is in filter state <the filter's name>.shadow, and in counters shadow_denied and shadow_error.
+// The filter writes:
+//   - the response flag UAEX, with the details ext_authz_denied,
+//     ext_authz_error or ext_authz_invalid
+//   - the service's mutations of the request and the response
+//   - dynamic metadata in envoy.filters.http.ext_authz
+//   - Record.Authz and a log line
+//   - the counters ok, denied, error, disabled, failure_mode_allowed and
+//     invalid, under http.<prefix>.ext_authz and cluster.<route's
+//     cluster>.ext_authz
+//
+// With shadow_mode, the service's decision is not enforced. It is stored in the
+// filter state <filter name>.shadow, and counted in shadow_denied and
+// shadow_error.
 //
 // # Safer than Envoy
 //
-// A service may change headers and query parameters, but not pseudo-headers, and nothing that would break a line: such an answer is refused,
-// as validate_mutations does in Envoy. Fields that frame a message are left out. A request without a route is asked about too: a filter that
-// comes later may find it one.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// A service may change headers and query parameters. A response that changes a
+// pseudo-header or contains a line break is rejected, as Envoy does with
+// validate_mutations. Mutations of framing headers are ignored. A request
+// without a route is checked too, because a later filter may find a route for
+// it.
 package extauthz
 
 import (
@@ -42,13 +60,15 @@ import (
 	authzv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_authz/v3"
 )
 
-// namespace is where the service's dynamic metadata goes.
+// metadataNamespace is the namespace of the dynamic metadata that the service
+// returns.
 const metadataNamespace = "envoy.filters.http.ext_authz"
 
-// defaultTimeout is Envoy's for a call to the service. istiod sends ten minutes unless the provider says otherwise.
+// defaultTimeout is Envoy's default timeout for a call to the service. istiod
+// sends ten minutes unless the provider specifies a timeout.
 const defaultTimeout = 200 * time.Millisecond
 
-// HTTP returns the compiler of the HTTP filter.
+// HTTP returns the compiler for the ext_authz HTTP filter.
 func HTTP(parts deps.Deps) filter.Compiler[filter.HTTP] {
 	o := parts.WithDefaults()
 	out := filter.NewStatsCompiler(func(base string, name filter.Named, c *authzv3.ExtAuthz) (filter.HTTP, error) {
@@ -57,11 +77,11 @@ func HTTP(parts deps.Deps) filter.Compiler[filter.HTTP] {
 	return filter.WithPerRoute(out, func(c *authzv3.ExtAuthzPerRoute) (any, error) { return compileRoute(c, o) })
 }
 
-// bodySettings say how much of a body the service sees.
+// bodySettings determines how much of a request body is sent to the service.
 type bodySettings struct {
-	limit        int // 0: nothing
+	limit        int // in bytes; 0 sends no body
 	allowPartial bool
-	packAsBytes  bool // pack_as_bytes
+	packAsBytes  bool
 }
 
 func newBodySettings(c *authzv3.BufferSettings) bodySettings {
@@ -75,17 +95,17 @@ type httpFilter struct {
 	body    bodySettings
 
 	enabledFraction  callout.Fraction
-	denyAtDisable    bool // deny_at_disable
+	denyAtDisable    bool
 	errorStatus      int
 	addFailureHeader bool // failure_mode_allow_header_add
 
 	attributes         attributeConfig
-	validateMutations  bool // validate_mutations
+	validateMutations  bool
 	mutationRules      *callout.MutationRules
-	clearRouteCache    bool // clear_route_cache
+	clearRouteCache    bool
 	clearRouteHeaders  map[string]bool
 	ignoreMetadata     bool // enable_dynamic_metadata_ingestion is false
-	maxDeniedBodyBytes int  // max_denied_response_body_bytes; 0: any
+	maxDeniedBodyBytes int  // 0 means no limit
 
 	counters counters
 }
@@ -123,14 +143,14 @@ func compile(base string, name filter.Named, c *authzv3.ExtAuthz, o *deps.Deps) 
 	return f, err
 }
 
-// perRoute is an ExtAuthzPerRoute.
+// perRoute is a compiled ExtAuthzPerRoute.
 type perRoute struct {
 	filter.NoteList
 	disabled    bool
 	extensions  map[string]string
 	disableBody bool
-	body        *bodySettings // nil: the filter's
-	service     authzService  // nil: the filter's
+	body        *bodySettings // nil selects the filter's settings
+	service     authzService  // nil selects the filter's service
 }
 
 func compileRoute(c *authzv3.ExtAuthzPerRoute, o *deps.Deps) (any, error) {
@@ -152,15 +172,18 @@ func compileRoute(c *authzv3.ExtAuthzPerRoute, o *deps.Deps) (any, error) {
 	return r, wrapFieldError("check_settings", err)
 }
 
-// service is who decides.
+// An authzService is a client of an authorization service, over gRPC or HTTP.
 type authzService interface {
-	// check asks about a request. An error is no answer; consult.ErrGone: nobody waits for one.
+	// check calls the service about the request x. It returns an error if there
+	// is no usable response. The error is [callout.ErrAborted] if the request
+	// was aborted during the call.
 	check(x *filter.Exchange, f *httpFilter, q *checkInput) (*checkResult, error)
-	// name is that of its cluster.
+	// clusterName returns the name of the service's cluster.
 	clusterName() string
 }
 
-// newService compiles the one that is set; nil: neither is.
+// newService compiles the gRPC service g or the HTTP service h, whichever is
+// set. It returns a nil service if neither is set.
 func newService(
 	g *corev3.GrpcService, h *authzv3.HttpService, o *deps.Deps,
 ) (s authzService, notes []string, err error) {
@@ -172,7 +195,8 @@ func newService(
 	return s, notes, err
 }
 
-// statusOr is a status that an answer can have.
+// statusOr returns status if it is a valid final HTTP status, and fallback
+// otherwise.
 func statusOr(status, fallback int) int {
 	if status < http.StatusOK || status > 599 {
 		return fallback
@@ -191,7 +215,8 @@ func lowercaseSet(names []string) map[string]bool {
 	return s
 }
 
-// wrap puts the name of a field before the error about something in it; nil stays.
+// wrapFieldError prefixes err with the name of the configuration field that it
+// refers to. It returns nil if err is nil.
 func wrapFieldError(field string, err error) error {
 	if err == nil {
 		return nil
@@ -199,11 +224,14 @@ func wrapFieldError(field string, err error) error {
 	return fmt.Errorf("%s.%w", field, err)
 }
 
-// counters count under Envoy's names: of the connection manager, and by the cluster that the request would go to.
+// counters increments the filter's counters under Envoy's names, both for the
+// connection manager and for the cluster of the request's route.
 type counters struct {
 	stats        *metrics.Stats
 	base, prefix string
-	disabled     *metrics.Counter // at hand: in a mesh that asks about few requests it counts all others
+	// disabled is looked up in advance, because it counts every request that no
+	// CUSTOM policy matches.
+	disabled *metrics.Counter
 }
 
 func newCounters(stats *metrics.Stats, base, prefix string) counters {
@@ -215,7 +243,8 @@ func newCounters(stats *metrics.Stats, base, prefix string) counters {
 	return c
 }
 
-// inc counts; a cluster of "" is none.
+// inc increments the named counter. Unless cluster is "", it also increments
+// that cluster's counter.
 func (c *counters) inc(name, cluster string) {
 	c.stats.EnvoyCounter(c.base + c.prefix + name).Inc()
 	if cluster != "" {

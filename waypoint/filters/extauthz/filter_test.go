@@ -32,13 +32,15 @@ import (
 	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/auth/v3"
 )
 
-// authorizer is an authorization service over real gRPC. What it says is protobuf JSON; what is none is an error.
+// fakeAuthorizer is an authorization service over real gRPC. It returns
+// responseJSON as a CheckResponse, or an error if that is not valid protobuf
+// JSON.
 type fakeAuthorizer struct {
 	servicev3.UnimplementedAuthorizationServer
 	mu           sync.Mutex
 	responseJSON string
 	requests     []*servicev3.CheckRequest
-	hang         chan struct{} // not nil: closed when a call hangs
+	hang         chan struct{} // if non-nil, calls close it and hang
 }
 
 func (s *fakeAuthorizer) Check(ctx context.Context, q *servicev3.CheckRequest) (*servicev3.CheckResponse, error) {
@@ -55,7 +57,8 @@ func (s *fakeAuthorizer) Check(ctx context.Context, q *servicev3.CheckRequest) (
 	return a, protojson.Unmarshal([]byte(response), a)
 }
 
-// world has the service, as cluster "grpc".
+// A testEnv runs a fakeAuthorizer as the cluster "grpc" and builds filters that
+// call it.
 type testEnv struct {
 	t       *testing.T
 	service *fakeAuthorizer
@@ -72,7 +75,7 @@ func newTestEnv(t *testing.T) *testEnv {
 	}
 	server := grpc.NewServer()
 	servicev3.RegisterAuthorizationServer(server, w.service)
-	go func() { _ = server.Serve(l) }() // ends with Stop
+	go func() { _ = server.Serve(l) }() // returns after Stop
 	t.Cleanup(server.Stop)
 	w.deps = deps.Deps{
 		Stats: w.stats, Clusters: newClusterManager(t, staticCluster("grpc", l.Addr(), compiled.UpstreamHTTP2),
@@ -113,7 +116,7 @@ func staticCluster(name string, at net.Addr, p compiled.Protocol) *compiled.Clus
 		}}
 }
 
-// requests are what the service has been asked.
+// requests returns the check requests that the service has received.
 func (w *testEnv) requests() []*servicev3.CheckRequest {
 	w.service.mu.Lock()
 	defer w.service.mu.Unlock()
@@ -133,7 +136,8 @@ func (w *testEnv) grpcFilter(cluster, config string) filter.HTTP {
 			`"},"timeout":"60s"}`+config+`}`))
 }
 
-// Whatever keeps the service from saying yes keeps the request from passing, save where failure_mode_allow is set and the service failed.
+// TestFailsClosed verifies that a request passes only if the service allows it,
+// or if the service fails and failure_mode_allow is set.
 func TestFailsClosed(t *testing.T) {
 	w := newTestEnv(t)
 	for _, c := range []struct {
@@ -184,7 +188,8 @@ func TestFailsClosed(t *testing.T) {
 	}
 }
 
-// With shadow_mode the service is asked, and what it says is told, but everybody passes.
+// TestShadowMode verifies that with shadow_mode the service is called and its
+// decision is recorded but not enforced.
 func TestShadowMode(t *testing.T) {
 	w := newTestEnv(t)
 	var log bytes.Buffer
@@ -250,13 +255,15 @@ func TestShadowMode(t *testing.T) {
 	}
 }
 
-// A service over HTTP has said no as soon as the head of its answer is there, whatever becomes of the body: that is no failure of the service.
+// TestHTTPDenialWithIncompleteBody verifies that an HTTP service has denied a
+// request once its response headers arrive. An oversized or truncated body does
+// not turn the denial into a failure.
 func TestHTTPDenialWithIncompleteBody(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("content-length", "3000000")
 		w.WriteHeader(http.StatusUnauthorized)
 		if r.URL.Path == "/long" {
-			_, _ = w.Write(make([]byte, 3_000_000)) // the filter stops reading at some point
+			_, _ = w.Write(make([]byte, 3_000_000)) // the filter stops reading early
 		}
 	}))
 	defer server.Close()
@@ -276,7 +283,8 @@ func TestHTTPDenialWithIncompleteBody(t *testing.T) {
 	}
 }
 
-// What frames a message is the proxy's own affair, and nobody may take these headers away either.
+// TestFramingHeaderMutationsAreIgnored verifies that the service can neither
+// set nor remove framing headers.
 func TestFramingHeaderMutationsAreIgnored(t *testing.T) {
 	w := newTestEnv(t)
 	w.setResponse(
@@ -295,7 +303,8 @@ func TestFramingHeaderMutationsAreIgnored(t *testing.T) {
 	}
 }
 
-// A client that leaves, or whose body cannot be read, gets no permission, with failure_mode_allow neither.
+// TestClientFailuresDoNotFailOpen verifies that failure_mode_allow does not
+// apply if the client disconnects or its body is unreadable or too large.
 func TestClientFailuresDoNotFailOpen(t *testing.T) {
 	w := newTestEnv(t)
 	f := w.grpcFilter("grpc", `,"failure_mode_allow":true,"with_request_body":{"max_request_bytes":10}`)
@@ -321,7 +330,8 @@ func TestClientFailuresDoNotFailOpen(t *testing.T) {
 	}
 }
 
-// A connection is asked about once for each policy; what the service says holds as long as the connection.
+// TestConnectionIsCheckedOncePerPolicy verifies that a connection is checked
+// once for each policy, and that the decision lasts as long as the connection.
 func TestConnectionIsCheckedOncePerPolicy(t *testing.T) {
 	w := newTestEnv(t)
 	f := MustCompile(t, Network(w.deps), "authz", ParseJSON(t, &networkv3.ExtAuthz{},

@@ -15,10 +15,11 @@ import (
 	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/auth/v3"
 )
 
-// grpcService is envoy.service.auth.v3.Authorization.
+// grpcService is a client of the gRPC service
+// envoy.service.auth.v3.Authorization.
 type grpcService struct {
 	*rpc.Service
-	timeout time.Duration // 0: none
+	timeout time.Duration // 0 means no timeout
 }
 
 const checkMethod = "/envoy.service.auth.v3.Authorization/Check"
@@ -41,7 +42,8 @@ func (s *grpcService) check(x *filter.Exchange, f *httpFilter, q *checkInput) (*
 	return parseCheckResponse(r), nil
 }
 
-// read takes the answer apart. Only status code 0 lets the request pass; an answer without a status has it, as in Envoy.
+// parseCheckResponse converts a gRPC response to a checkResult. Only status
+// code 0 allows the request. As in Envoy, a response without a status has code 0.
 func parseCheckResponse(r *servicev3.CheckResponse) *checkResult {
 	a := &checkResult{metadata: cmp.Or(r.GetOkResponse().GetDynamicMetadata(), r.GetDynamicMetadata())}
 	switch {
@@ -68,7 +70,9 @@ func parseCheckResponse(r *servicev3.CheckResponse) *checkResult {
 	return a
 }
 
-// requestHeaders reads what the request gets. As in Envoy 1.40 append_action is not looked at: without the older append a header is set.
+// parseRequestHeaders returns the mutations of the request headers. As in Envoy
+// 1.40, append_action is ignored, and a header is overwritten unless the
+// deprecated append field is true.
 func parseRequestHeaders(list []*corev3.HeaderValueOption) (out []headerMutation) {
 	for _, o := range list {
 		m := newMutation(o, corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD)
@@ -78,7 +82,9 @@ func parseRequestHeaders(list []*corev3.HeaderValueOption) (out []headerMutation
 	return out
 }
 
-// replyHeaders reads what an answer to the client gets. Envoy leaves out what is to be appended: there is nothing yet.
+// parseReplyHeaders returns the headers of the local reply to a request that is
+// not allowed. As in Envoy, headers with append set are dropped, because there
+// is no header to append to.
 func parseReplyHeaders(list []*corev3.HeaderValueOption) (out []headerMutation) {
 	for _, o := range list {
 		if !o.GetAppend().GetValue() {
@@ -88,7 +94,9 @@ func parseReplyHeaders(list []*corev3.HeaderValueOption) (out []headerMutation) 
 	return out
 }
 
-// responseHeaders reads what the endpoint's answer gets; known: there is no append_action among them that makes no sense.
+// parseResponseHeaders returns the mutations of the upstream response's
+// headers. It skips headers with an unknown append_action, and known is false
+// if there are any.
 func parseResponseHeaders(list []*corev3.HeaderValueOption) (out []headerMutation, known bool) {
 	known = true
 	for _, o := range list {

@@ -24,17 +24,22 @@ import (
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 )
 
-// headersToRemove is how a service over HTTP names the headers that the request is to lose.
+// headersToRemoveHeader is the response header in which an HTTP authorization
+// service lists the headers to remove from the request.
 const headersToRemoveHeader = "x-envoy-auth-headers-to-remove"
 
-// httpService gets a copy of the request's head, and answers 200 if the request may pass.
+// httpService is a client of an HTTP authorization service. The service
+// receives a copy of the request's headers, and responds with 200 to allow the
+// request.
 type httpService struct {
 	cluster                  string
-	timeout                  time.Duration // 0: none
-	pathPrefix, pathOverride string        // of the path
+	timeout                  time.Duration // 0 means no timeout
+	pathPrefix, pathOverride string
 	headersToAdd             route.HeaderOps
 
-	upstreamHeaders, upstreamAppendHeaders, clientHeaders, clientSuccessHeaders, metadataHeaders route.NameMatcher // which headers of its answer go where
+	// These matchers select the headers of the service's response that are
+	// copied to the request, to the client's response and to dynamic metadata.
+	upstreamHeaders, upstreamAppendHeaders, clientHeaders, clientSuccessHeaders, metadataHeaders route.NameMatcher
 }
 
 func newHTTPService(c *authzv3.HttpService, o route.Options) (_ authzService, notes []string, err error) {
@@ -84,7 +89,8 @@ func newHTTPService(c *authzv3.HttpService, o route.Options) (_ authzService, no
 
 func (s *httpService) clusterName() string { return s.cluster }
 
-// check sends the request's head. An answer of 5xx is no answer.
+// check sends the check request to the service. A 5xx response is treated as a
+// failure of the service.
 func (s *httpService) check(x *filter.Exchange, f *httpFilter, q *checkInput) (*checkResult, error) {
 	var (
 		head *message.Head
@@ -99,19 +105,24 @@ func (s *httpService) check(x *filter.Exchange, f *httpFilter, q *checkInput) (*
 	case err != nil && (errors.Is(err, callout.ErrAborted) || !isDenialStatus(head.Status)):
 		return nil, err
 	case err != nil:
-		body = nil // it is too long, or was cut off; the verdict had come before it
+		// The body is too large or truncated, but the status has already denied
+		// the request.
+		body = nil
 	case head.Status >= http.StatusInternalServerError:
 		return nil, fmt.Errorf("cluster %q: HTTP status %d", s.cluster, head.Status)
 	}
 	return s.parseResponse(head, body), nil
 }
 
-// denies tells whether an answer with that status is a no.
+// isDenialStatus reports whether a response with the given status denies the
+// request.
 func isDenialStatus(status int) bool {
 	return status > http.StatusOK && status < http.StatusInternalServerError
 }
 
-// request makes the service's request: method, path, host and authorization of the client's, and the headers that are allowed.
+// buildRequest returns the headers of the check request. They include the
+// method, the path, the host and the authorization header of the client's
+// request, and the allowed headers.
 func (s *httpService) buildRequest(x *filter.Exchange, f *httpFilter, q *checkInput) *message.Head {
 	h := &message.Head{
 		Method: x.Request.Method, Scheme: "http", Authority: x.Request.Authority, Path: s.pathPrefix + x.Request.Path,
@@ -138,7 +149,7 @@ func (s *httpService) buildRequest(x *filter.Exchange, f *httpFilter, q *checkIn
 		h.Fields.SetName(partialBodyHeader, strconv.FormatBool(q.partial))
 	}
 	s.headersToAdd.Apply(h, x.Record)
-	h.Fields.SetName("x-envoy-internal", "true") // who it is that asks, and for how long, as Envoy has it
+	h.Fields.SetName("x-envoy-internal", "true") // this and the timeout header match Envoy
 	if s.timeout > 0 {
 		h.Fields.Set(header.XEnvoyExpectedRqTimeoutMs, strconv.FormatInt(s.timeout.Milliseconds(), 10))
 	}
@@ -146,7 +157,7 @@ func (s *httpService) buildRequest(x *filter.Exchange, f *httpFilter, q *checkIn
 	return h
 }
 
-// read takes the answer apart.
+// parseResponse converts the service's HTTP response to a checkResult.
 func (s *httpService) parseResponse(h *message.Head, body []byte) *checkResult {
 	a := &checkResult{outcome: outcomeDenied, status: h.Status, body: string(body)}
 	if h.Status == http.StatusOK {
@@ -188,7 +199,9 @@ func (s *httpService) parseResponse(h *message.Head, body []byte) *checkResult {
 	return a
 }
 
-// tellsClient tells whether a client whose request is denied gets a header of the service's answer: without a list, all of them.
+// isClientHeader reports whether the named header of the service's response is
+// sent to a client whose request is denied. Without allowed_client_headers, all
+// headers are sent.
 func (s *httpService) isClientHeader(name string) bool {
 	return s.clientHeaders.IsEmpty() || name == "www-authenticate" || name == "location" || s.clientHeaders.Match(name)
 }

@@ -17,11 +17,13 @@ import (
 	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/auth/v3"
 )
 
-// Network returns the compiler of the network filter, which asks about connections.
+// Network returns the compiler for the ext_authz network filter, which
+// authorizes connections.
 //
-// It calls the service after all other filters have allowed the connection, and
-// before the upstream connection is opened. Envoy calls it at the client's first
-// byte. A push never causes a call for an open TCP session.
+// The filter calls the service after all other filters have allowed the
+// connection, and before the upstream connection is opened. Envoy calls the
+// service at the client's first byte. A push never causes a call for an open
+// TCP session.
 func Network(parts deps.Deps) filter.Compiler[filter.Network] {
 	o := parts.WithDefaults()
 	return filter.NewCompiler(func(name filter.Named, c *networkv3.ExtAuthz) (filter.Network, error) {
@@ -47,19 +49,21 @@ func newNetworkFilter(name filter.Named, c *networkv3.ExtAuthz, o *deps.Deps) (_
 	return f, err
 }
 
-// ReadsServerName implements [filter.ServerNameReader]: the service is told.
+// ReadsServerName implements [filter.ServerNameReader]. It returns true,
+// because the server name is sent to the service.
 func (f *networkFilter) ReadsServerName() bool { return true }
 
 func (f *networkFilter) incCounter(name string) { f.Stats.EnvoyCounter(f.statPrefix + name).Inc() }
 
-// Connect leaves the question, unless it has been answered.
+// Connect implements [filter.Network]. It queues a deferred call to the
+// service, unless the connection has already passed the same check.
 func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
 	if f.enabledMatcher != nil && !f.enabledMatcher.Match(c.Metadata.Get) {
 		f.incCounter("disabled")
 		return nil
 	}
 	policy := f.matchedPolicy(&c.Metadata)
-	// Another policy, or another service, is another question.
+	// A different policy or service requires a new check.
 	key := f.service.Cluster + " " + policy
 	if slices.Contains(c.PassedChecks, key) {
 		return nil
@@ -68,7 +72,7 @@ func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
 	q.Attributes.Destination.Service = callout.SanitizeUTF8(c.RequestedServerName)
 	logConn := &filter.Conn{
 		Local: c.Local, Remote: c.Remote, RequestedServerName: c.RequestedServerName, State: c.State.Clone(),
-	} // for the log
+	} // a copy for the log
 	c.PendingChecks = append(c.PendingChecks, filter.DeferredCheck{
 		Key: key, Run: func(ctx context.Context) *filter.Denial { return f.authorize(ctx, q, logConn, policy) },
 	})
@@ -84,7 +88,7 @@ func (f *networkFilter) authorize(
 		return f.service.Call(ctx, f.Clusters, checkMethod, q, a, nil)
 	})
 	if errors.Is(err, context.Canceled) {
-		return &filter.Denial{} // the client has gone
+		return &filter.Denial{} // the client has disconnected
 	}
 	f.recordCallResult(f.service.Cluster, err)
 	details, reason, errText, cause := "", "", "", failures.Unknown

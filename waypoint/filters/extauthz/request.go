@@ -20,22 +20,27 @@ import (
 	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/auth/v3"
 )
 
-// partialBody tells the service whether it sees all of the body. A client's own is not passed on.
+// partialBodyHeader is the header that indicates to the service whether it
+// receives only a part of the body. A client's header with this name is not
+// passed on.
 const partialBodyHeader = "x-envoy-auth-partial-body"
 
-// question is what the service is asked about one request.
+// A checkInput holds the per-request inputs of a call to the authorization
+// service.
 type checkInput struct {
 	service       authzService
-	routeMetadata *corev3.Metadata // nil: it has none, or there is no route so far
+	routeMetadata *corev3.Metadata // nil without a route or route metadata
 	extensions    map[string]string
 
-	hasBody     bool // the service is to see the body
+	hasBody     bool // the body is sent to the service
 	body        []byte
-	partial     bool // there is more
+	partial     bool // body is only a prefix
 	packAsBytes bool
 }
 
-// readBody waits for as much of the body as the service is to see. tooLong: it has more than the service would see all of.
+// readBody waits for as much of the body as is sent to the service, and stores
+// it in q. tooLong is true if the body exceeds the limit and partial bodies are
+// not allowed.
 func (q *checkInput) readBody(x *filter.Exchange, s bodySettings) (tooLong bool, err error) {
 	limit := s.limit
 	if !s.allowPartial {
@@ -55,12 +60,15 @@ func (q *checkInput) readBody(x *filter.Exchange, s bodySettings) (tooLong bool,
 	return false, nil
 }
 
-// attributes say what the service gets to know.
+// attributeConfig selects the headers and the route metadata that are sent to
+// the service.
 type attributeConfig struct {
-	allowAll                              bool // every header, if there is no list
-	allow, disallow                       route.NameMatcher
-	rawHeaders                            bool     // encode_raw_headers
-	routeNamespaces, typedRouteNamespaces []string // route_metadata_context_namespaces, route_typed_metadata_context_namespaces
+	allowAll        bool // a gRPC service without allowed_headers
+	allow, disallow route.NameMatcher
+	rawHeaders      bool // encode_raw_headers
+	// route_metadata_context_namespaces,
+	// route_typed_metadata_context_namespaces.
+	routeNamespaces, typedRouteNamespaces []string
 }
 
 func newAttributeConfig(c *authzv3.ExtAuthz) (a attributeConfig, err error) {
@@ -81,12 +89,14 @@ func newAttributeConfig(c *authzv3.ExtAuthz) (a attributeConfig, err error) {
 	return a, wrapFieldError("disallowed_headers", err)
 }
 
-// tells tells whether the service gets to know a header; always is what it gets in any case, unless that is disallowed.
+// shouldSendHeader reports whether the named header is sent to the service. If
+// always is true, the header is sent unless it is explicitly disallowed.
 func (a *attributeConfig) shouldSendHeader(name string, always bool) bool {
 	return name != partialBodyHeader && !a.disallow.Match(name) && (a.allowAll || always || a.allow.Match(name))
 }
 
-// check describes a request, for a service over gRPC.
+// buildCheckRequest returns the CheckRequest that describes the request x to a
+// gRPC service.
 func (f *httpFilter) buildCheckRequest(x *filter.Exchange, q *checkInput) *servicev3.CheckRequest {
 	a, h, r := &f.attributes, x.Request, x.Record
 	out := f.attributeContext(x.Conn, x.FilterState, &x.Metadata)
@@ -97,7 +107,7 @@ func (f *httpFilter) buildCheckRequest(x *filter.Exchange, q *checkInput) *servi
 		Id: callout.SanitizeUTF8(r.RequestID), Method: callout.SanitizeUTF8(h.Method),
 		Path: callout.SanitizeUTF8(h.Path), Host: callout.SanitizeUTF8(h.Authority),
 		Scheme: callout.SanitizeUTF8(h.Scheme),
-		Size:   int64(r.BytesReceived), Protocol: string(r.Protocol), //nolint:gosec // nobody sends so much
+		Size:   int64(r.BytesReceived), Protocol: string(r.Protocol), // the count cannot overflow
 	}
 	if n, ok := header.ParseContentLength(h.Fields.Value(header.ContentLength)); q.partial && ok {
 		http.Size = n
@@ -124,7 +134,8 @@ func (f *httpFilter) buildCheckRequest(x *filter.Exchange, q *checkInput) *servi
 	return &servicev3.CheckRequest{Attributes: out}
 }
 
-// headers puts the headers into the question, lines of one name joined unless they are wanted as they are.
+// addHeaders adds the allowed headers of h to the check request http. Repeated
+// headers are joined with commas unless encode_raw_headers is set.
 func (a *attributeConfig) addHeaders(http *servicev3.AttributeContext_HttpRequest, h *message.Head, q *checkInput) {
 	add := func(name, value string) {
 		if a.rawHeaders {

@@ -20,7 +20,8 @@ import (
 	networkv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/ext_authz/v3"
 )
 
-// What a service gets to know of a request where everything is wanted, and that it is little by default.
+// TestCheckRequestAttributes verifies that the optional attributes of a request
+// are sent to the service only if they are configured.
 func TestCheckRequestAttributes(t *testing.T) {
 	w := newTestEnv(t)
 	w.setResponse(`{"ok_response":{}}`)
@@ -74,7 +75,8 @@ func TestCheckRequestAttributes(t *testing.T) {
 	}
 }
 
-// The same of a connection. One whose address is not known is asked about without it.
+// TestConnectionCheckAttributes verifies the attributes that are sent for a
+// connection. An unknown address is omitted.
 func TestConnectionCheckAttributes(t *testing.T) {
 	w := newTestEnv(t)
 	w.setResponse(`{}`)
@@ -104,7 +106,9 @@ func TestConnectionCheckAttributes(t *testing.T) {
 	}
 }
 
-// What becomes of a connection when the service fails, or says no, by what the filter is set to; and what is counted.
+// TestConnectionOutcomesAndCounters verifies whether a connection passes and
+// which counters change when the service allows, denies or fails, under each
+// filter setting.
 func TestConnectionOutcomesAndCounters(t *testing.T) {
 	for _, c := range []struct {
 		cluster, config, response string
@@ -145,11 +149,15 @@ func TestConnectionOutcomesAndCounters(t *testing.T) {
 	}
 }
 
-// Which headers the service may set and remove. One that it may not is left as it is, or the request is refused where the rules say so.
+// TestMutationRules verifies which headers the service may set and remove. A
+// forbidden mutation is skipped, or fails the request if disallow_is_error is
+// set.
 func TestMutationRules(t *testing.T) {
 	for _, c := range []struct {
 		rules, response string
-		want            string // of x-a in the request; "refused" for a request that does not pass
+		// want is the value of x-a in the forwarded request, or a marker if the
+		// request does not pass.
+		want string
 	}{
 		{`{}`, `"headers":[{"header":{"key":"x-a","value":"2"}}]`, "2"},
 		{`{}`, `"headers_to_remove":["x-a"]`, ""},
@@ -183,7 +191,8 @@ func TestMutationRules(t *testing.T) {
 	}
 }
 
-// The route is chosen anew where the service changes a header that counts for it.
+// TestClearRouteCacheAfterMutation verifies that the request is routed again if
+// clear_route_cache is set and applies to a header that the service changes.
 func TestClearRouteCacheAfterMutation(t *testing.T) {
 	for config, want := range map[string]int{
 		``: 0, `,"clear_route_cache":true`: 1, `,"clear_route_cache":true,"clear_route_cache_headers":["X-A"]`: 1,
@@ -201,7 +210,6 @@ func TestClearRouteCacheAfterMutation(t *testing.T) {
 	}
 }
 
-// More of what makes no filter.
 func TestInvalidNetworkAndRouteConfigIsRejected(t *testing.T) {
 	o := deps.Deps{Stats: newTestEnv(t).stats}
 	for config, want := range map[string]string{

@@ -14,38 +14,42 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 )
 
-// outcome is what the service says.
+// A checkOutcome is the outcome of a call to the authorization service.
 type checkOutcome uint8
 
 const (
-	outcomeError checkOutcome = iota // it gave no answer, or says itself that it failed
+	outcomeError checkOutcome = iota // no response, or an error response
 	outcomeDenied
 	outcomeAllowed
 )
 
-// answer is what the service says, over gRPC or HTTP.
+// A checkResult is the response of the authorization service, over gRPC or
+// HTTP.
 type checkResult struct {
 	outcome     checkOutcome
-	errorReason string // it failed
+	errorReason string // set for outcomeError
 
-	requestHeaders, responseHeaders []headerMutation // of one that is allowed
-	removeHeaders                   []string         // headers of the request
+	requestHeaders, responseHeaders []headerMutation // applied if the request is allowed
+	removeHeaders                   []string         // removed from the request
 	setQuery                        []*corev3.QueryParameter
 	removeQuery                     []string
 
-	replyMutations []headerMutation // headers of the answer to the client
-	status         int              // 0: the default
+	replyMutations []headerMutation // headers of the local reply
+	status         int              // 0 selects the default status
 	body           string
 
 	metadata         *structpb.Struct
 	hasUnknownAction bool
 }
 
-// mutation sets or adds a header. Its name is lower-case.
+// A headerMutation sets or adds a header. Its name is in lower case.
 type headerMutation struct {
-	name, value  string
-	action       corev3.HeaderValueOption_HeaderAppendAction
-	joinExisting bool // the older append: the value goes behind that of a header that is there, in its first line, and else nowhere
+	name, value string
+	action      corev3.HeaderValueOption_HeaderAppendAction
+	// joinExisting implements the deprecated append field. The value is
+	// appended, after a comma, to the first existing header with this name.
+	// Nothing is added if there is no such header.
+	joinExisting bool
 }
 
 func (m *headerMutation) apply(h *header.Fields) {
@@ -68,7 +72,8 @@ func (m *headerMutation) apply(h *header.Fields) {
 	}
 }
 
-// change makes the request what the service wants. An error means that it cannot be.
+// applyMutations applies the header and query mutations of the result a to the
+// request. It returns an error if a mutation is invalid or forbidden.
 func (f *httpFilter) applyMutations(x *filter.Exchange, a *checkResult) error {
 	if err := f.validateHeaders("response header", a.responseHeaders); err != nil {
 		return err
@@ -126,7 +131,9 @@ func (f *httpFilter) applyMutations(x *filter.Exchange, a *checkResult) error {
 	return nil
 }
 
-// validate applies validate_mutations to headers for the client. what names one of them.
+// validateHeaders returns an error if validate_mutations is set and list
+// contains an invalid header for the client. kind describes such a header in
+// the error.
 func (f *httpFilter) validateHeaders(kind string, list []headerMutation) error {
 	for _, m := range list {
 		if f.validateMutations && !callout.IsValidHeader(m.name, m.value) {
@@ -136,7 +143,8 @@ func (f *httpFilter) validateHeaders(kind string, list []headerMutation) error {
 	return nil
 }
 
-// replyHeaders are the headers of the answer to the client, as far as they can be sent.
+// replyHeaders returns the headers of the local reply as alternating names and
+// values. It omits headers that cannot be sent.
 func (a *checkResult) replyHeaders() (list []string) {
 	var h header.Fields
 	for i := range a.replyMutations {
@@ -150,7 +158,8 @@ func (a *checkResult) replyHeaders() (list []string) {
 	return list
 }
 
-// changeQuery sets and removes parameters. As in Envoy the query is then in the order of the names.
+// mutateQuery returns path with the given query parameters set and removed. As
+// in Envoy, the resulting parameters are sorted by name.
 func mutateQuery(path string, set []*corev3.QueryParameter, remove []string) (string, error) {
 	path, query, _ := strings.Cut(path, "?")
 	type parameter struct{ name, value string }
@@ -183,13 +192,15 @@ func mutateQuery(path string, set []*corev3.QueryParameter, remove []string) (st
 	return path, nil
 }
 
-// inQuery tells whether s can stand in a query, and stays in its place there.
+// isQuerySafe reports whether s can appear in a query without ending its
+// parameter or the query.
 func isQuerySafe(s string) bool {
 	return !strings.ContainsFunc(s, func(c rune) bool { return c <= ' ' || c >= 0x7f || c == '#' || c == '&' })
 }
 
-// unreserved tells whether s needs no encoding, as application/x-www-form-urlencoded has it. validate_mutations of Envoy takes nothing else,
-// not even "%20".
+// isUnreserved reports whether s needs no encoding in
+// application/x-www-form-urlencoded. Envoy's validate_mutations accepts nothing
+// else, not even "%20".
 func isUnreserved(s string) bool {
 	return strings.TrimLeft(s, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_.*") == ""
 }

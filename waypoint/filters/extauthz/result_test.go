@@ -19,7 +19,8 @@ import (
 	authzv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_authz/v3"
 )
 
-// overHTTP is the filter with a service over HTTP.
+// filterWithHTTPService returns a filter that calls service as its HTTP
+// authorization service.
 func filterWithHTTPService(t *testing.T, service http.HandlerFunc, config string) filter.HTTP {
 	t.Helper()
 	server := httptest.NewServer(service)
@@ -31,8 +32,9 @@ func filterWithHTTPService(t *testing.T, service http.HandlerFunc, config string
 		`{"http_service":{"server_uri":{"uri":"http://a","cluster":"http","timeout":"60s"},"authorization_response":{"allowed_client_headers_on_success":{"patterns":[{"exact":"set-cookie"}]}}}`+config+`}`))
 }
 
-// What each status of a service over HTTP means. From 500 on it has failed, and said nothing about the request: the client does not see its status, and
-// with failure_mode_allow the request passes.
+// TestHTTPServiceStatusCodes verifies the meaning of each status from an HTTP
+// service. A 5xx status is a failure and not a decision, so the client does not
+// see it and failure_mode_allow applies.
 func TestHTTPServiceStatusCodes(t *testing.T) {
 	for status, want := range map[int]struct {
 		details    string // "" if the request passes
@@ -62,7 +64,8 @@ func TestHTTPServiceStatusCodes(t *testing.T) {
 	}
 }
 
-// The service names headers that the request is to lose as it likes: they are gone whatever their letters.
+// TestHeadersToRemove verifies that the names of the headers to remove are
+// case-insensitive.
 func TestHeadersToRemove(t *testing.T) {
 	w := newTestEnv(t)
 	w.setResponse(`{"ok_response":{"headers_to_remove":["X-Admin","x-role"]}}`)
@@ -83,7 +86,8 @@ func TestHeadersToRemove(t *testing.T) {
 	}
 }
 
-// Whether the service sees the whole body is the proxy's to say, and not the client's.
+// TestClientCannotForgePartialBodyHeader verifies that only the proxy sets
+// x-envoy-auth-partial-body.
 func TestClientCannotForgePartialBodyHeader(t *testing.T) {
 	w := newTestEnv(t)
 	w.setResponse(`{"ok_response":{}}`)
@@ -119,7 +123,9 @@ func TestClientCannotForgePartialBodyHeader(t *testing.T) {
 	}
 }
 
-// What the service gives one client, a cookie say, is not for the next one, whose request uses the same memory.
+// TestResponseHeadersDoNotLeakBetweenRequests verifies that response headers
+// for one client, such as a cookie, are not applied to the next request that
+// reuses the exchange.
 func TestResponseHeadersDoNotLeakBetweenRequests(t *testing.T) {
 	w := newTestEnv(t)
 	for name, f := range map[string]filter.HTTP{
@@ -154,7 +160,8 @@ func TestResponseHeadersDoNotLeakBetweenRequests(t *testing.T) {
 	}
 }
 
-// An append_action of a later Envoy is left out, or with validate_mutations makes the answer one that cannot be obeyed.
+// TestUnknownAppendAction verifies that a header with an unknown append_action
+// is skipped, or makes the response invalid if validate_mutations is set.
 func TestUnknownAppendAction(t *testing.T) {
 	w := newTestEnv(t)
 	w.setResponse(
@@ -177,7 +184,8 @@ func TestUnknownAppendAction(t *testing.T) {
 	}
 }
 
-// A route may keep the body from the service, though the filter shows it.
+// TestRouteDisablesRequestBody verifies that a route can withhold the body from
+// the service although the filter is configured to send it.
 func TestRouteDisablesRequestBody(t *testing.T) {
 	w := newTestEnv(t)
 	w.setResponse(`{"ok_response":{}}`)
@@ -201,7 +209,6 @@ func TestRouteDisablesRequestBody(t *testing.T) {
 	}
 }
 
-// A route can do without the service.
 func TestRouteDisablesFilter(t *testing.T) {
 	w := newTestEnv(t)
 	w.setResponse(`{"status":{"code":7}}`)
@@ -220,7 +227,8 @@ func TestRouteDisablesFilter(t *testing.T) {
 	}
 }
 
-// Headers for the client that can't be sent are left out, or the request is refused where mutations are validated.
+// TestInvalidResponseHeaders verifies that invalid response headers from the
+// service are skipped, or fail the request if validate_mutations is set.
 func TestInvalidResponseHeaders(t *testing.T) {
 	w := newTestEnv(t)
 	w.setResponse(`{"ok_response":{"response_headers_to_add":[{"header":{"key":"x:","value":"a"}}]}}`)
@@ -234,7 +242,9 @@ func TestInvalidResponseHeaders(t *testing.T) {
 	}
 }
 
-// The metadata of an answer is what policies after it see. The older field inside ok_response comes first.
+// TestDynamicMetadataFromResponse verifies that the service's dynamic metadata
+// is stored for later policies. The deprecated field in ok_response takes
+// precedence.
 func TestDynamicMetadataFromResponse(t *testing.T) {
 	w := newTestEnv(t)
 	for response, want := range map[string]string{
@@ -252,7 +262,6 @@ func TestDynamicMetadataFromResponse(t *testing.T) {
 	}
 }
 
-// Whatever comes of a question is counted, once.
 func TestEachOutcomeIsCountedOnce(t *testing.T) {
 	for _, c := range []struct{ cluster, config, response, counted string }{
 		{"grpc", ``, `{"ok_response":{}}`, "ok"},

@@ -26,7 +26,9 @@ import (
 	networkv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/ext_authz/v3"
 )
 
-// httpServiceFilter is the filter with a service over HTTP, as cluster "http". service are further fields of http_service, config of the filter.
+// httpServiceFilter returns a filter that calls the HTTP service in the cluster
+// "http". service holds additional JSON fields for http_service, and config
+// holds additional fields for the filter.
 func (w *testEnv) httpServiceFilter(timeout, service, config string) filter.HTTP {
 	w.t.Helper()
 	return MustCompile(w.t, HTTP(w.deps), "authz", ParseJSON(w.t, &authzv3.ExtAuthz{},
@@ -34,7 +36,7 @@ func (w *testEnv) httpServiceFilter(timeout, service, config string) filter.HTTP
 			`}`+config+`}`))
 }
 
-// serving is a world whose service speaks HTTP.
+// newHTTPTestEnv returns a testEnv that runs service as the cluster "http".
 func newHTTPTestEnv(t *testing.T, service http.HandlerFunc) *testEnv {
 	t.Helper()
 	server := httptest.NewServer(service)
@@ -48,7 +50,8 @@ func newHTTPTestEnv(t *testing.T, service http.HandlerFunc) *testEnv {
 	}
 }
 
-// askAbout has a network filter ask about a connection.
+// checkConnection builds a network filter, runs its check for the connection c
+// and returns the denial, if any.
 func (w *testEnv) checkConnection(ctx context.Context, c *filter.Conn, cluster, timeout, config string) *filter.Denial {
 	w.t.Helper()
 	f := MustCompile(w.t, Network(w.deps), "authz", ParseJSON(w.t, &networkv3.ExtAuthz{},
@@ -60,7 +63,8 @@ func (w *testEnv) checkConnection(ctx context.Context, c *filter.Conn, cluster, 
 	return c.PendingChecks[0].Run(ctx)
 }
 
-// A service that gives no answer is a problem, which says whether anybody is served meanwhile.
+// TestServiceFailureIsReportedAsProblem verifies that a failing service is
+// reported as a problem that shows whether traffic is still being served.
 func TestServiceFailureIsReportedAsProblem(t *testing.T) {
 	w := newTestEnv(t) // it has no cluster "http"
 	for config, open := range map[string]bool{
@@ -81,7 +85,8 @@ func TestServiceFailureIsReportedAsProblem(t *testing.T) {
 	}
 }
 
-// A service has the timeout of its configuration, or else Envoy's 200 ms.
+// TestServiceTimeoutConfig verifies that a service has its configured timeout,
+// or Envoy's default of 200 ms.
 func TestServiceTimeoutConfig(t *testing.T) {
 	o := deps.Deps{Stats: metrics.NewStats()}
 	for field, want := range map[string]time.Duration{``: 200 * time.Millisecond, `,"timeout":"7s"`: 7 * time.Second} {
@@ -99,14 +104,17 @@ func TestServiceTimeoutConfig(t *testing.T) {
 	}
 }
 
-// What the denial of a connection says. A timeout of 0 is none.
+// TestConnectionDenialReason verifies the cause and the reason of a
+// connection's denial. A timeout of 0 means no timeout.
 func TestConnectionDenialReason(t *testing.T) {
 	const by = "CUSTOM policy authz matches: "
 	w := newTestEnv(t)
 	for _, c := range []struct {
 		cluster, timeout, response string
 		cause                      failures.Cause
-		detail, reason             string // why is a part of the error, which the detail ends with; "": there is none
+		// reason is a substring of the error that ends the detail, or "" if
+		// there is no error.
+		detail, reason string
 	}{
 		{"grpc", "0s", `{"status":{"code":7}}`, failures.Unknown, by + "denied by the authorization service", ""},
 		{
@@ -127,7 +135,8 @@ func TestConnectionDenialReason(t *testing.T) {
 	}
 }
 
-// A service that hangs holds a connection up until the timeout.
+// TestConnectionCheckTimesOut verifies that a hanging service delays a
+// connection only until the timeout.
 func TestConnectionCheckTimesOut(t *testing.T) {
 	w := newTestEnv(t)
 	w.service.mu.Lock()
@@ -141,7 +150,9 @@ func TestConnectionCheckTimesOut(t *testing.T) {
 	}
 }
 
-// A connection that passes is a decision too. One whose client has gone is no failure of the service, and one that no policy concerns is only counted.
+// TestCountersForUndeniedConnections verifies that an allowed connection counts
+// as a decision, that a client disconnect is not a failure of the service, and
+// that a connection that matches no policy is only counted as disabled.
 func TestCountersForUndeniedConnections(t *testing.T) {
 	gone, leave := context.WithCancel(t.Context())
 	leave()
@@ -169,7 +180,9 @@ func TestCountersForUndeniedConnections(t *testing.T) {
 	}
 }
 
-// Where the connection has TLS of its own, that says who its ends are. The client's certificate is sent only if it is wanted.
+// TestPrincipalsFromTLS verifies that the principals are taken from the TLS
+// session if the connection has one. The client's certificate is sent only with
+// include_peer_certificate.
 func TestPrincipalsFromTLS(t *testing.T) {
 	w := newTestEnv(t)
 	w.setResponse(`{}`)
@@ -193,14 +206,16 @@ func TestPrincipalsFromTLS(t *testing.T) {
 	}
 }
 
-// traced is the life of a request that has a trace.
+// tracingCallbacks simulates a request that is part of a trace.
 type tracingCallbacks struct{ *FakeCallbacks }
 
 func (tracingCallbacks) InjectTrace(h *message.Head) {
 	h.Fields.Append("traceparent", "of the request")
 }
 
-// What a service over HTTP gets of a request's headers: lines joined and made UTF-8, unless they are wanted raw; the trace; and the timeout, if there is one.
+// TestHeadersSentToHTTPService verifies that an HTTP service receives the trace
+// headers, any timeout, and the request's headers. Those are joined and
+// converted to valid UTF-8 unless encode_raw_headers is set.
 func TestHeadersSentToHTTPService(t *testing.T) {
 	checks := make(chan string, 1)
 	w := newHTTPTestEnv(t, func(_ http.ResponseWriter, r *http.Request) {
@@ -229,7 +244,9 @@ func TestHeadersSentToHTTPService(t *testing.T) {
 	}
 }
 
-// Headers of the service's answer become metadata whatever it says. The one that names headers to remove is for the proxy alone.
+// TestMetadataFromHeaders verifies that the service's response headers become
+// metadata whether it allows or denies the request.
+// x-envoy-auth-headers-to-remove is never passed on.
 func TestMetadataFromHeaders(t *testing.T) {
 	for _, status := range []int{http.StatusOK, http.StatusForbidden} {
 		w := newHTTPTestEnv(t, func(w http.ResponseWriter, _ *http.Request) {
@@ -251,7 +268,9 @@ func TestMetadataFromHeaders(t *testing.T) {
 	}
 }
 
-// An answer that is cut off is a failure of the service, unless its head has said no. The client gets nothing of its body.
+// TestTruncatedHTTPResponse verifies that a truncated response is a failure of
+// the service unless its status is a denial. The client receives none of its
+// body.
 func TestTruncatedHTTPResponse(t *testing.T) {
 	for status, want := range map[int]string{
 		200: detailsError, 201: detailsDenied, 499: detailsDenied, 500: detailsError,
@@ -278,7 +297,9 @@ func TestNoCheckAfterClientDisconnect(t *testing.T) {
 	}
 }
 
-// The service gets the context_extensions that hold for the request, wherever they are configured.
+// TestContextExtensionsWithoutRoute verifies that the service receives the
+// context_extensions that apply to a request even if they are not attached to a
+// route.
 func TestContextExtensionsWithoutRoute(t *testing.T) {
 	w := newTestEnv(t)
 	w.setResponse(`{}`)

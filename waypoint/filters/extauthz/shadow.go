@@ -8,7 +8,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
 )
 
-// shadowDecision is what shadow_mode leaves in filter state, in the text form that Envoy gives its ShadowDecision.
+// shadowDecision is the decision that shadow_mode stores in filter state. Its
+// JSON form matches Envoy's ShadowDecision.
 type shadowDecision struct {
 	Result  string         `json:"check_result"`
 	Status  int            `json:"status_code"`
@@ -20,7 +21,8 @@ type shadowHeader struct {
 	Value string `json:"value"`
 }
 
-// foresee lets a request pass that would not without shadow_mode, and tells. What failure_mode_allow would have done does not matter.
+// recordShadowResult records a denial or an error in shadow_mode, and lets the
+// request continue. The recorded decision ignores failure_mode_allow.
 func (f *httpFilter) recordShadowResult(x *filter.Exchange, a *checkResult, routeCluster string) filter.Action {
 	if a.outcome == outcomeError {
 		f.counters.inc("error", routeCluster)
@@ -43,6 +45,6 @@ func (f *httpFilter) recordShadowResult(x *filter.Exchange, a *checkResult, rout
 }
 
 func (f *httpFilter) storeShadowDecision(x *filter.Exchange, d shadowDecision) {
-	text, _ := json.Marshal(d) // text and numbers: it does not fail
+	text, _ := json.Marshal(d) // strings and numbers cannot fail
 	x.State.Set(f.Name()+".shadow", string(text), filter.NotShared)
 }

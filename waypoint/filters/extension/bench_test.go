@@ -12,9 +12,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// What an extension costs that reads one header of a request and sets another.
+// BenchmarkExtensions measures an extension that reads one request header and
+// sets another.
 func BenchmarkExtensions(b *testing.B) {
-	defer debug.SetGCPercent(debug.SetGCPercent(800)) // a waypoint's young heap is collected as rarely
+	defer debug.SetGCPercent(debug.SetGCPercent(800)) // a waypoint collects garbage as rarely
 	for name, e := range map[string]extend.Extension{
 		"middleware": extend.Middleware("a", func(struct{}) func(http.Handler) http.Handler {
 			return func(next http.Handler) http.Handler {

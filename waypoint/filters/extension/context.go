@@ -8,19 +8,21 @@ import (
 	"github.com/gowaypoint/gowaypoint/extend"
 )
 
-// requestContext is the context of a request that a middleware sees: it ends with the request. It is a part of the call, since most middlewares look at nothing but
-// its values.
+// requestContext is the context of the request that a middleware sees. It is
+// canceled when the request ends. It is a field of the call and allocates
+// lazily, because most middlewares use only its values.
 type requestContext struct {
 	call *call
 
 	mu       sync.Mutex
-	done     chan struct{} // nil: nobody has asked
+	done     chan struct{} // nil until Done is called
 	canceled bool
 }
 
 var _ context.Context = (*requestContext)(nil)
 
-// Deadline implements [context.Context]: the proxy's timeouts end the request.
+// Deadline implements [context.Context]. It returns no deadline, because the
+// proxy's timeouts end the request instead.
 func (*requestContext) Deadline() (time.Time, bool) { return time.Time{}, false }
 
 // Done implements [context.Context].

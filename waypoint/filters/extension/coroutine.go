@@ -7,11 +7,13 @@ import (
 	"strings"
 )
 
-// routine is a coroutine that runs a middleware for one request after the other: to begin one for each would cost as much as all else.
+// A coroutine runs a middleware for one request after another. It is reused
+// because starting a coroutine for each request would cost as much as all the
+// other work.
 type coroutine struct {
-	next func() (paused, ok bool) // not paused: the middleware has returned
+	next func() (paused, ok bool) // paused is false once the middleware returns
 	stop func()
-	call *call // nil while it rests
+	call *call // nil while idle
 }
 
 func newCoroutine() *coroutine {
@@ -23,10 +25,11 @@ func newCoroutine() *coroutine {
 	return r
 }
 
-// routines are those that rest. Others end when their request does.
+// A coroutinePool holds the idle coroutines of a middleware. A coroutine that
+// does not fit in the pool is stopped when its request ends.
 type coroutinePool chan *coroutine
 
-// maxResting is how many routines of a middleware rest at most.
+// maxIdleCoroutines is the capacity of a middleware's coroutinePool.
 const maxIdleCoroutines = 32
 
 func (pool coroutinePool) acquire(c *call) *coroutine {
@@ -49,7 +52,8 @@ func (pool coroutinePool) release(r *coroutine) {
 	}
 }
 
-// end is called when nobody uses the middleware any more.
+// stopAll stops the idle coroutines. It is called when the middleware is no
+// longer used.
 func (pool coroutinePool) stopAll() {
 	for {
 		select {
@@ -61,7 +65,8 @@ func (pool coroutinePool) stopAll() {
 	}
 }
 
-// resume lets the middleware go on, up to where it stops. more: it has not returned.
+// resume runs the middleware until it pauses or returns. It reports whether the
+// middleware has paused.
 func (c *call) resume() (more bool) {
 	if c.coroutine == nil {
 		return false
@@ -74,8 +79,11 @@ func (c *call) resume() (more bool) {
 	return false
 }
 
-// pause lets the request go on, with a piece of the body perhaps, until it resumes the middleware. Any goroutine of the middleware's may, but one at a time: a
-// coroutine has room for one that waits. The caller holds mu.
+// pause suspends the middleware and lets the request continue, until the
+// request calls resume. chunk, if non-nil, is the next chunk of the response
+// body. Any goroutine of the middleware may call pause, but the calls are
+// serialized because only one goroutine can wait in a coroutine. The caller
+// must hold c.mu.
 func (c *call) pause(chunk []byte) {
 	for !c.running && !c.returned {
 		c.stateChanged.Wait()
@@ -91,15 +99,19 @@ func (c *call) pause(chunk []byte) {
 	c.stateChanged.Broadcast()
 }
 
-// abort ends the middleware as httputil.ReverseProxy does when there is no whole answer, so that none keeps a part for the whole. On a goroutine of the
-// middleware's own it returns: nobody might recover there, and the process would end.
+// abortHandler panics with [http.ErrAbortHandler], as httputil.ReverseProxy
+// does for an incomplete response, so that the middleware cannot mistake a
+// partial response for a complete one. On a goroutine that the middleware has
+// started it returns instead, because an unrecovered panic there would crash
+// the process.
 func abortHandler() {
 	if inCoroutine() {
 		panic(http.ErrAbortHandler)
 	}
 }
 
-// onRoutine tells whether the caller is on the goroutine on which its middleware began.
+// inCoroutine reports whether the caller is running on the middleware's
+// coroutine, rather than on a goroutine that the middleware has started.
 func inCoroutine() bool {
 	callers := make([]uintptr, 256)
 	frames := runtime.CallersFrames(callers[:runtime.Callers(0, callers)])

@@ -1,14 +1,19 @@
-// Package extension runs the filters that a program has compiled in with package extend.
+// Package extension runs the Go filters that are compiled into the binary with
+// package extend.
 //
-// What it does: calls hooks with heads, and runs a middleware for net/http beside the request's own steps: it stops where it asks the next handler, and goes on
-// when the answer is there.
+// An extension is either a set of hooks, which are called with the request and
+// response headers, or a net/http middleware. A middleware runs as a coroutine
+// of the request. It pauses when it calls the next handler, and resumes when
+// the response arrives.
 //
-// Configured by: a plugin whose image is oci://gowaypoint.invalid/NAME (package filter/wasm), and its pluginConfig. Refuses: a name that the program does not have,
-// and what the extension refuses.
+// An extension is configured by a plugin whose image is
+// oci://gowaypoint.invalid/NAME (see package wasm), and by that plugin's
+// pluginConfig. The plugin fails to load if the binary has no extension with
+// that name or the extension rejects its configuration.
 //
-// Writes: whatever the extension does; answers with its own details; 500 with details extension_panicked and extension_answer_too_long; 502 with extension_aborted.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// In addition to the extension's own changes and local replies, the filter
+// responds with 500 and the details extension_panicked or
+// extension_answer_too_long, and with 502 and the details extension_aborted.
 package extension
 
 import (
@@ -31,14 +36,16 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
-// Retain keeps owner alive for as long as f is, so that a cache of weak pointers
-// can find f through it. f must come from [New] and must not be in use yet.
+// Retain keeps owner alive for as long as f is, so that a cache of weak
+// pointers can find f through owner. f must have been returned by [New] and
+// must not be in use yet.
 func Retain(f filter.HTTP, owner any) { f.(interface{ retain(any) }).retain(owner) }
 
 func (p *baseFilter) retain(owner any) { p.owner = owner }
 
-// New creates a filter from an extension and its JSON configuration. called is
-// the extension's name in logs. New returns an error if the extension panics.
+// New creates a filter from an extension and its JSON configuration.
+// displayName is the extension's name in logs. New returns an error if the
+// extension rejects the configuration or panics.
 func New(name, displayName string, e extend.Extension, config []byte, log *slog.Logger) (_ filter.HTTP, err error) {
 	base := baseFilter{Named: filter.Named(name), displayName: displayName, log: log.With("extension", displayName)}
 	defer func() {
@@ -72,9 +79,9 @@ type baseFilter struct {
 	owner       any // see Retain
 }
 
-// seen is a request as the extension sees it.
+// newRequest returns the request x in the form that an extension sees.
 func (p *baseFilter) newRequest(x *filter.Exchange) *extend.Request {
-	combined := &struct { // in one piece of memory
+	combined := &struct { // a single allocation
 		extend.Request
 		exchangeView
 	}{exchangeView: exchangeView{headerView{x.Request}, x, p}}
@@ -82,8 +89,8 @@ func (p *baseFilter) newRequest(x *filter.Exchange) *extend.Request {
 	return &combined.Request
 }
 
-// A view is the memory of an [extend.Request]. A hook may use it only during its
-// call, so it is pooled.
+// A requestView holds the memory of an [extend.Request]. It is pooled, because
+// a hook may use the request only during its call.
 type requestView struct {
 	extend.Request
 	exchange exchangeView
@@ -91,20 +98,22 @@ type requestView struct {
 
 var requestViewPool = sync.Pool{New: func() any { return new(requestView) }}
 
-// mishap is a panic.
+// A recoveredPanic is the value and the stack trace of an extension's panic.
 type recoveredPanic struct {
 	value any
 	stack []byte
 }
 
-// aborted tells whether it is net/http's way to end a request without an answer.
-func (m *recoveredPanic) isAbort() bool { return m.value == http.ErrAbortHandler } //nolint:errorlint // the very value
+// isAbort reports whether the panic is [http.ErrAbortHandler], with which
+// net/http handlers abort a request without a response.
+func (m *recoveredPanic) isAbort() bool { return m.value == http.ErrAbortHandler } //nolint:errorlint // only this exact value
 
 func (p *baseFilter) logPanic(m *recoveredPanic) {
 	p.log.Error("extension panicked; responding with 500", "panic", m.value, "stack", string(m.stack))
 }
 
-// panicked is the answer to a request at which the extension has panicked.
+// panicReply returns the local reply for a request during which the extension
+// has panicked.
 func (p *baseFilter) panicReply() filter.Reply {
 	return filter.Reply{
 		Status: http.StatusInternalServerError, Details: "extension_panicked", Cause: failures.FilterFailed,
@@ -112,13 +121,15 @@ func (p *baseFilter) panicReply() filter.Reply {
 	}
 }
 
-// hooks is an extension that sees heads only.
+// hookFilter is the filter for an extension that consists of hooks, which see
+// only headers.
 type hookFilter struct {
 	baseFilter
 	extend.Hooks
 }
 
-// guard is deferred, and answers the request if the hook has panicked.
+// recoverToReply must be deferred. If a hook has panicked, it ends the request
+// with a 500 and stores the filter's action in a.
 func (h *hookFilter) recoverToReply(x *filter.Exchange, a *filter.Action) {
 	if v := recover(); v != nil {
 		h.logPanic(&recoveredPanic{v, debug.Stack()})
@@ -157,7 +168,7 @@ func (h *hookFilter) Request(x *filter.Exchange) (a filter.Action) {
 	return x.Reply(out)
 }
 
-// both is one that sees answers, too.
+// responseHookFilter is a hookFilter that also has a response hook.
 type responseHookFilter struct{ hookFilter }
 
 func (h *responseHookFilter) Response(x *filter.Exchange) {
@@ -169,7 +180,7 @@ func (h *responseHookFilter) Response(x *filter.Exchange) {
 	}
 }
 
-// head is a head as extensions see it.
+// headerView gives an extension access to the headers of a request or response.
 type headerView struct{ h *message.Head }
 
 func (m headerView) Header(name string) string {
@@ -195,14 +206,16 @@ func (m headerView) DelHeader(name string) {
 	}
 }
 
-// exchange is a request as extensions see it.
+// exchangeView gives an extension access to a request. It backs
+// [extend.Request].
 type exchangeView struct {
 	headerView
 	x *filter.Exchange
 	p *baseFilter
 }
 
-// Unwrap returns the proxy's own view of a request. It is for built-in extensions.
+// Unwrap returns the proxy's own view of a request. It is intended for built-in
+// extensions.
 func Unwrap(r *extend.Request) *filter.Exchange { return r.Exchange.(*exchangeView).x }
 
 func (e *exchangeView) Method() string       { return e.h.Method }

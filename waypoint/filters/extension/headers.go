@@ -11,11 +11,12 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
-// replace makes fields those of h, and leaves alone what has not changed. What frames a message is the proxy's business.
+// syncHeaders updates f so that it has the headers in h, and leaves unchanged
+// headers in place. It never changes framing headers, which the proxy controls.
 func (n *headerNameCache) syncHeaders(f *header.Fields, h http.Header) {
 	var few [8]string
 	changed := few[:0]
-	matched := 0 // names of h that f has
+	matched := 0 // number of names in both f and h
 	for i := range f.All() {
 		l := f.At(i)
 		hasEarlier, last := findDuplicates(f, i)
@@ -32,7 +33,7 @@ func (n *headerNameCache) syncHeaders(f *header.Fields, h http.Header) {
 		}
 	}
 	var others [8]string
-	added := others[:0] // keys of h, in whatever letter case the middleware has written them
+	added := others[:0] // keys of h, in the middleware's letter case
 	if matched < len(h) {
 		for key := range h {
 			name := n.lower(key)
@@ -52,7 +53,8 @@ func (n *headerNameCache) syncHeaders(f *header.Fields, h http.Header) {
 	}
 }
 
-// sisters tells whether there are lines with the name of line i: one before it, and none behind it.
+// findDuplicates reports whether an earlier header in f has the same name as
+// header i. If not, last reports whether no later header has that name either.
 func findDuplicates(f *header.Fields, i int) (hasEarlier, last bool) {
 	l := f.At(i)
 	last = true
@@ -77,7 +79,8 @@ func hasValues(f *header.Fields, name string, values []string) bool {
 	return !more
 }
 
-// add adds lines, as far as they can be sent.
+// appendHeaders appends one header to f for each value. It skips headers that
+// cannot be sent.
 func appendHeaders(f *header.Fields, name string, values []string) {
 	for _, v := range values {
 		if callout.CanSendHeader(name, v) {
@@ -86,8 +89,9 @@ func appendHeaders(f *header.Fields, name string, values []string) {
 	}
 }
 
-// names are the names of headers, in the letter case of http.Header and in lower case. To change a text makes a new one each time, save for names that net/http
-// knows.
+// A headerNameCache converts header names between the canonical form of
+// [http.Header] and lower case. It caches the results, because a conversion
+// allocates unless net/http knows the name.
 type headerNameCache struct{ canonicalNames, lowerNames stringCache }
 
 func (n *headerNameCache) canonical(name string) string {
@@ -95,12 +99,14 @@ func (n *headerNameCache) canonical(name string) string {
 }
 func (n *headerNameCache) lower(name string) string { return n.lowerNames.get(name, strings.ToLower) }
 
-// texts remembers what has become of texts. The map is not changed, but replaced.
+// A stringCache caches the results of a string conversion. It is safe for
+// concurrent use, because the map is replaced and never modified.
 type stringCache struct {
 	entries atomic.Pointer[map[string]string]
 }
 
-// maxNames bounds them: clients choose names, too.
+// maxCachedNames limits the size of a stringCache, because clients can choose
+// header names.
 const maxCachedNames = 256
 
 func (t *stringCache) get(name string, convert func(string) string) string {
@@ -113,11 +119,11 @@ func (t *stringCache) get(name string, convert func(string) string) string {
 			return convert(name)
 		}
 	}
-	name = strings.Clone(name) // it may be a part of a longer text
+	name = strings.Clone(name) // it may be part of a longer string
 	more := map[string]string{name: convert(name)}
 	if known != nil {
 		maps.Copy(more, *known)
 	}
-	t.entries.CompareAndSwap(known, &more) // if somebody else was faster, it is remembered the next time
+	t.entries.CompareAndSwap(known, &more) // after a lost race, a later call caches it
 	return more[name]
 }

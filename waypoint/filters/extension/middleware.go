@@ -17,13 +17,19 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
 )
 
-// middleware runs a middleware for net/http as a filter.
+// middleware runs a net/http middleware as an HTTP filter.
 //
-// A request and its middleware take turns (routine.go). The middleware runs when the request comes by, up to the point where it asks next for the answer. It goes on
-// when that comes by, and again for each piece of the body that it writes. If it has not put a ResponseWriter of its own between, the answer passes as it is, and the
-// middleware goes on when the request is over: it has nothing to say any more, but may want to note how long all took.
+// A request and its middleware take turns (see coroutine.go). The middleware
+// starts when the request reaches the filter, and runs until it calls the next
+// handler. It resumes when the response arrives, and again after each chunk of
+// the body that it writes. If it has not wrapped the ResponseWriter, the
+// response passes through unchanged and the middleware resumes only when the
+// request has ended. It can no longer affect the response then, but it can
+// record the duration.
 //
-// A middleware may ask next on another goroutine, and answer without waiting for it, as http.TimeoutHandler does. Then the request stops waiting for its endpoint.
+// A middleware may call next on another goroutine and respond without waiting
+// for it, as [http.TimeoutHandler] does. The request then stops waiting for the
+// upstream.
 type middleware struct {
 	baseFilter
 	handler   http.Handler
@@ -31,45 +37,52 @@ type middleware struct {
 	coroutinePool
 }
 
-// call is one request in its middleware.
+// A call is the state of one request in a middleware. inCoroutine looks for the
+// names of this type and of its run method in stack traces.
 type call struct {
 	m             *middleware
 	x             *filter.Exchange
 	ctx           requestContext
-	extendRequest extend.Request // what extend.Of returns
+	extendRequest extend.Request // returned by extend.Of
 	view          exchangeView
 
-	request      *http.Request // as the middleware got it, with this URL
+	request      *http.Request // as passed to the middleware
 	parsedURL    url.URL
-	originalURL  [3]string  // what of the URL becomes the path, as it was
-	headerValues [12]string // of its headers, if there is room
+	originalURL  [3]string  // the initial Path, RawPath and RawQuery
+	headerValues [12]string // backs request.Header if it is small
 	body         *requestBody
-	// memory accounts for the bodies that the middleware holds. If it cannot,
-	// noMemory is set and the request fails, whatever the middleware does.
-	memory         *filter.Reservation
-	noMemory       atomic.Bool
-	localBodyLimit int // on the size of a body that the middleware produces by itself
+	// memory reserves the bodies that the middleware holds. If a reservation
+	// fails, noMemory is set and the request fails regardless of the
+	// middleware's behavior.
+	memory   *filter.Reservation
+	noMemory atomic.Bool
+	// localBodyLimit is the maximum size of a body that the middleware produces
+	// by itself, in bytes.
+	localBodyLimit int
 
-	coroutine *coroutine // nil: the middleware has returned, and the request knows it
-	responded bool       // the request needs nothing more of Response
+	// coroutine is nil once the request has observed that the middleware
+	// returned.
+	coroutine *coroutine
+	responded bool // Response has nothing more to do
 
-	// mu guards the rest against goroutines of the middleware's own.
+	// mu guards the following fields against goroutines that the middleware has
+	// started.
 	mu           sync.Mutex
-	stateChanged sync.Cond // tells of runs and returned
+	stateChanged sync.Cond // signals changes of running and returned
 	yield        func(paused bool) bool
 
-	running      bool // the request waits for the middleware
-	returned     bool // the middleware has
-	requestEnded bool // the request is
+	running      bool // the request is waiting for the middleware
+	returned     bool // the middleware has returned
+	requestEnded bool
 	recovered    *recoveredPanic
 
-	nextRequest *http.Request     // what next was asked for; nil: nothing
-	passThrough bool              // the answer passes as it is
-	response    *upstreamResponse // for next to write; nil: nothing has come
+	nextRequest *http.Request     // nil until next is called
+	passThrough bool              // the response is forwarded unchanged
+	response    *upstreamResponse // for next to write; nil until it arrives
 	responseState
 
-	interruptMu       sync.Mutex // held while the request is interrupted
-	interruptDisabled bool       // it must not be any more
+	interruptMu       sync.Mutex // held while interrupting the request
+	interruptDisabled bool       // the exchange may have been reused
 }
 
 // Request implements [filter.HTTP].
@@ -112,7 +125,8 @@ func (m *middleware) Request(x *filter.Exchange) filter.Action {
 	return x.Reply(c.localReply())
 }
 
-// hold accounts for n more bytes, and reports whether memory was available.
+// reserveMemory reserves n more bytes for the request. It returns false if this
+// or an earlier reservation has failed.
 func (c *call) reserveMemory(n int) bool {
 	if !c.memory.Grow(n) {
 		c.noMemory.Store(true)
@@ -124,7 +138,8 @@ func (m *middleware) outOfMemoryReply() filter.Reply {
 	return callout.NoMemoryReply("not enough memory to buffer a body for extension " + m.displayName)
 }
 
-// run is the middleware's side of the call, from its beginning to its end.
+// run runs the middleware for this request on a coroutine, and recovers from
+// its panics. yield pauses the coroutine.
 func (c *call) run(yield func(paused bool) bool) {
 	c.yield, c.running = yield, true
 	defer func() {
@@ -136,7 +151,7 @@ func (c *call) run(yield func(paused bool) bool) {
 		}
 		c.returned = true
 		c.stateChanged.Broadcast()
-		if !c.running && !c.headersSent { // another goroutine still waits in next
+		if !c.running && !c.headersSent { // another goroutine is still waiting in next
 			go c.interrupt()
 		}
 		for !c.running {
@@ -147,7 +162,7 @@ func (c *call) run(yield func(paused bool) bool) {
 	c.m.handler.ServeHTTP((*responseWriter)(c), c.request)
 }
 
-// next is the handler that the middleware wraps. It stands for the remaining
+// next is the handler that the middleware wraps. It represents the remaining
 // filters and the upstream.
 func (m *middleware) next(w http.ResponseWriter, r *http.Request) {
 	var c *call
@@ -157,9 +172,12 @@ func (m *middleware) next(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		if inCoroutine() {
-			panic(v) // The middleware may recover, and call.run does otherwise.
+			// The middleware may recover from this panic. Otherwise call.run
+			// does.
+			panic(v)
 		}
-		// Nothing may recover on a goroutine that the middleware has started.
+		// A goroutine that the middleware has started may have no recover, so
+		// the panic must stop here.
 		m.logPanic(&recoveredPanic{v, debug.Stack()})
 		if c == nil {
 			w.WriteHeader(http.StatusInternalServerError)
@@ -187,7 +205,11 @@ func (m *middleware) next(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// ask lets the request go on, and waits for its answer. That is either got, or it has passed as it was; otherwise there is none.
+// forwardAndWait lets the request r continue to the remaining filters, and
+// waits for the response. direct is true if the middleware has not wrapped the
+// ResponseWriter. It returns the response for next to write, or passes set to
+// true if next has nothing to write. If it returns neither, the request has
+// ended without a response.
 func (c *call) forwardAndWait(r *http.Request, direct bool) (got *upstreamResponse, passes bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -205,7 +227,7 @@ func (c *call) forwardAndWait(r *http.Request, direct bool) (got *upstreamRespon
 	return c.response, c.passThrough && c.headersSent
 }
 
-// interrupt ends the request's wait for its endpoint.
+// interrupt makes the request stop waiting for the upstream.
 func (c *call) interrupt() {
 	c.interruptMu.Lock()
 	defer c.interruptMu.Unlock()
@@ -222,7 +244,9 @@ func (m *middleware) Response(x *filter.Exchange) {
 	}
 	c.responded = true
 	if c.deliverResponse() {
-		if len(c.header) > 0 { // what it has set before it asked goes with the endpoint's, as behind a httputil.ReverseProxy
+		// Headers that the middleware set before it called next are added to
+		// the upstream's, as with httputil.ReverseProxy.
+		if len(c.header) > 0 {
 			for _, name := range slices.Sorted(maps.Keys(c.header)) {
 				appendHeaders(&x.Response.Fields, strings.ToLower(name), c.header[name])
 			}
@@ -237,7 +261,8 @@ func (m *middleware) Response(x *filter.Exchange) {
 	x.Reply(c.localReply())
 }
 
-// arrive leaves the answer where next finds it, or tells that it passes as it is.
+// deliverResponse stores the response for the next handler to write. It returns
+// true instead if the response passes through unchanged.
 func (c *call) deliverResponse() (passes bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -251,7 +276,8 @@ func (c *call) deliverResponse() (passes bool) {
 	return c.headersSent
 }
 
-// end lets the middleware finish, when the request is over.
+// finish lets the middleware run to completion. It is called when the request
+// has ended.
 func (c *call) finish() {
 	c.x.SetLocal(c.m, nil)
 	c.interruptMu.Lock()
@@ -262,7 +288,7 @@ func (c *call) finish() {
 	c.requestEnded = true
 	passed := c.passThrough && c.headersSent
 	c.mu.Unlock()
-	if !passed { // it may wait for that
+	if !passed { // the middleware may be waiting for this
 		c.ctx.cancel()
 	}
 	c.resume()

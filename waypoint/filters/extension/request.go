@@ -16,7 +16,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
-// incoming makes the request as a middleware sees it.
+// buildRequest builds the [http.Request] that is passed to the middleware. It
+// returns an error if the path is invalid.
 func (c *call) buildRequest() error {
 	h := c.x.Request
 	if err := c.parseURL(h.Path); err != nil {
@@ -58,7 +59,8 @@ func (c *call) buildRequest() error {
 	return nil
 }
 
-// parse reads a path as url.ParseRequestURI does. Most have nothing in them that is encoded.
+// parseURL parses path into c.parsedURL, as [url.ParseRequestURI] does. It has
+// a fast path for the common case of a path without percent-encoding.
 func (c *call) parseURL(path string) error {
 	plain, query, hasQuery := strings.Cut(path, "?")
 	if strings.HasPrefix(plain, "/") && allBytes(plain, isPlainPathByte) && allBytes(query, isQueryByte) {
@@ -90,16 +92,17 @@ func isPlainPathByte(c byte) bool {
 
 func isQueryByte(c byte) bool { return c > ' ' && c < 0x7f }
 
-// moved tells whether the middleware has changed the path.
+// hasURLChanged reports whether the middleware has changed the request's path
+// or query in the URL to.
 func (c *call) hasURLChanged(to *url.URL) bool {
 	return c.originalURL != [3]string{to.Path, to.RawPath, to.RawQuery} || to.Opaque != "" ||
 		to.Scheme != "" && to != &c.parsedURL
 }
 
-// handOn applies the middleware's changes to the request. It returns a reply if
-// the request cannot be sent.
+// applyRequest applies the middleware's changes to the proxied request. It
+// returns a local reply if the request cannot be sent.
 func (c *call) applyRequest() (reply *filter.Reply) {
-	defer c.m.recoverPanic(&reply) // The body is the middleware's code.
+	defer c.m.recoverPanic(&reply) // reading the body runs middleware code
 	h, q := c.x.Request, c.nextRequest
 	callout.SetPseudoHeader(h, ":method", q.Method)
 	callout.SetPseudoHeader(h, ":authority", q.Host)
@@ -108,7 +111,8 @@ func (c *call) applyRequest() (reply *filter.Reply) {
 	}
 	c.m.nameCache.syncHeaders(&h.Fields, q.Header)
 	switch b := q.Body; {
-	case c.body != nil && b == io.ReadCloser(c.body) && c.body.keepInRequest(): // nobody has read any of it
+	case c.body != nil && b == io.ReadCloser(c.body) && c.body.keepInRequest():
+		// None of the body has been read.
 	case b == nil || b == http.NoBody:
 		if c.body != nil {
 			c.body.keepInRequest()
@@ -121,7 +125,7 @@ func (c *call) applyRequest() (reply *filter.Reply) {
 		} else {
 			h.Fields.Del(header.ContentLength)
 		}
-		if c.body == nil { // it had none
+		if c.body == nil { // the request had no body
 			return c.setBody(b)
 		}
 		c.body.forwarded.Store(true)
@@ -130,7 +134,8 @@ func (c *call) applyRequest() (reply *filter.Reply) {
 	return nil
 }
 
-// setBody gives a body to a request that had none.
+// setBody reads r and adds the bytes as the body of a request that had none. It
+// returns a local reply if that fails.
 func (c *call) setBody(r io.Reader) *filter.Reply {
 	all, err := io.ReadAll(io.LimitReader(r, int64(c.localBodyLimit)+1))
 	switch {
@@ -149,7 +154,8 @@ func (c *call) setBody(r io.Reader) *filter.Reply {
 	return nil
 }
 
-// recoverTo is deferred, and turns a panic into the reply for it.
+// recoverPanic must be deferred. It logs a panic of the extension and stores
+// the local reply for it in reply.
 func (p *baseFilter) recoverPanic(reply **filter.Reply) {
 	if v := recover(); v != nil {
 		p.logPanic(&recoveredPanic{v, debug.Stack()})
@@ -157,17 +163,20 @@ func (p *baseFilter) recoverPanic(reply **filter.Reply) {
 	}
 }
 
-// requestBody is the request's body as the middleware reads it. It is taken out of the request when somebody reads. call.mu guards it.
+// requestBody is the request body that the middleware reads. The first read
+// detaches the body from the proxied request. It is guarded by call.mu.
 type requestBody struct {
 	call          *call
 	source        filter.BodySource
-	passedThrough bool // the request has gone on without its being taken
-	// forwarded is set when the request goes upstream. The middleware presumably
-	// keeps what it reads before that, and streams the rest.
+	passedThrough bool // the body was forwarded without detaching
+	// forwarded is set when the request is sent upstream. The middleware
+	// presumably buffers the bytes that it reads before that, and streams the
+	// rest.
 	forwarded atomic.Bool
 }
 
-// take takes the body out of the request. nil: it is too late for that.
+// detach detaches the body from the proxied request and returns it. It returns
+// nil if it is too late for that.
 func (b *requestBody) detach() filter.BodySource {
 	c := b.call
 	c.mu.Lock()
@@ -178,7 +187,8 @@ func (b *requestBody) detach() filter.BodySource {
 	return b.source
 }
 
-// leave keeps the body in the request. false: it has been taken.
+// keepInRequest leaves the body in the proxied request, so that it is forwarded
+// unchanged. It returns false if the body has already been detached.
 func (b *requestBody) keepInRequest() bool {
 	b.call.mu.Lock()
 	defer b.call.mu.Unlock()
@@ -192,23 +202,27 @@ func (b *requestBody) Read(p []byte) (int, error) {
 		return 0, http.ErrBodyReadAfterClose
 	}
 	n, err := from.Read(p)
-	if !b.forwarded.Load() && !b.call.reserveMemory(2*n) { // A growing buffer has up to twice the size.
+	// A growing buffer has up to twice the size.
+	if !b.forwarded.Load() && !b.call.reserveMemory(2*n) {
 		return 0, filter.ErrNoMemory
 	}
 	return n, err
 }
 
-// Close implements io.Closer. The proxy ends the body.
+// Close implements [io.Closer]. It does nothing, because the proxy closes the
+// body.
 func (b *requestBody) Close() error { return nil }
 
-// given is the body that the middleware hands on.
+// A forwardedBody is the request body that the middleware passes to the next
+// handler, as a [filter.BodySource].
 type forwardedBody struct {
 	io.ReadCloser
 	call     *call
-	original filter.BodySource // the client's
+	original filter.BodySource // the client's body
 }
 
-// Read gives the client the answer that a reader of the middleware's writes when it does not like the body.
+// Read implements [filter.BodySource]. If the middleware's reader rejects the
+// body by writing a response, Read returns that response as a local reply.
 func (g *forwardedBody) Read(p []byte) (int, error) {
 	n, panicked, err := g.readRecovering(p)
 	if panicked != nil {

@@ -17,12 +17,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// answer is the endpoint's, or one of the proxy's own, on its way to a ResponseWriter of the middleware's. It has nothing of the exchange, which may be
-// another request's before next is through with it.
+// An upstreamResponse is a response, from the upstream or a local reply, that
+// the next handler writes to a middleware's own ResponseWriter. It holds no
+// reference to the exchange, which may be reused for another request before
+// next has finished.
 type upstreamResponse struct {
 	status int
 	header http.Header
-	body   filter.BodySource // nil: it has none
+	body   filter.BodySource // nil if there is no body
 }
 
 func (m *middleware) newUpstreamResponse(h *message.Head, body filter.BodySource) *upstreamResponse {
@@ -36,10 +38,13 @@ func (m *middleware) newUpstreamResponse(h *message.Head, body filter.BodySource
 	return a
 }
 
-// pieceSize is the most that next writes at a time.
+// copyChunkSize is the maximum number of bytes that the next handler writes at
+// a time.
 const copyChunkSize = 32 << 10
 
-// copy writes an answer to a ResponseWriter of the middleware's. ctx is the one that next was given.
+// copyResponse writes the response a to w, a ResponseWriter that the middleware
+// has supplied. ctx is the context of the request that was passed to the next
+// handler.
 func (c *call) copyResponse(ctx context.Context, w http.ResponseWriter, a *upstreamResponse) {
 	for key, values := range a.header {
 		w.Header()[key] = append(w.Header()[key], values...)
@@ -55,7 +60,8 @@ func (c *call) copyResponse(ctx context.Context, w http.ResponseWriter, a *upstr
 	}
 	for buf := make([]byte, size); ; {
 		n, err := a.body.Read(buf)
-		if n > 0 && c.buffersResponse() && !c.reserveMemory(2*n) { // A growing buffer has up to twice the size.
+		// A growing buffer has up to twice the size.
+		if n > 0 && c.buffersResponse() && !c.reserveMemory(2*n) {
 			c.abortResponse(ctx)
 			return
 		}
@@ -64,7 +70,7 @@ func (c *call) copyResponse(ctx context.Context, w http.ResponseWriter, a *upstr
 				return
 			}
 			if buffered, _ := a.body.Buffered(); buffered == 0 {
-				_ = http.NewResponseController(w).Flush() // one that cannot sends it later
+				_ = http.NewResponseController(w).Flush() // without Flush, it is sent later
 			}
 		}
 		if errors.Is(err, io.EOF) {
@@ -82,16 +88,18 @@ func (c *call) copyResponse(ctx context.Context, w http.ResponseWriter, a *upstr
 	}
 }
 
-// buffersResponse reports whether the middleware has not begun its response yet,
-// in which case it presumably keeps what is written to it.
+// buffersResponse reports whether the middleware has not started its response
+// yet. In that case it presumably buffers the bytes that are written to it.
 func (c *call) buffersResponse() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return !c.headersSent
 }
 
-// cutOff makes sure that the client sees that an answer is not whole, whatever the middleware makes of it. But one that has set a deadline, and does not wait for
-// next beyond it, has an answer of its own.
+// abortResponse marks the response as truncated, so that the client sees the
+// failure regardless of how the middleware handles it. The exception is a
+// middleware whose deadline has expired and that runs next on another
+// goroutine, because it sends its own response.
 func (c *call) abortResponse(ctx context.Context) {
 	if ctx.Err() == nil || inCoroutine() {
 		c.mu.Lock()
@@ -101,26 +109,34 @@ func (c *call) abortResponse(ctx context.Context) {
 	abortHandler()
 }
 
-// output is what the middleware writes. call.mu guards it, save for the header, which is the middleware's while it runs.
+// responseState holds the response that the middleware writes. It is guarded by
+// call.mu, except for header, which belongs to the middleware while it runs.
 type responseState struct {
-	header      http.Header // nil: nobody has asked
-	status      int
-	headersSent bool // the request knows the head, or its own passes
-	// early: the middleware has written while the answer was not there. Such an answer is kept in own, and sent as a whole.
+	header http.Header // nil until Header is called
+	status int
+	// headersSent is true once the response headers have been handed to the
+	// exchange, or the upstream response is being passed through.
+	headersSent bool
+	// wroteEarly is true if the middleware started a response before the
+	// upstream response arrived. Such a response is buffered in localBody and
+	// sent as a local reply.
 	wroteEarly   bool
 	localBody    []byte
-	bodyTooLarge bool   // for own
-	pendingChunk []byte // of the body, which is on its way
-	truncated    bool   // the endpoint's answer has ended before its end
+	bodyTooLarge bool   // localBody exceeded its limit
+	pendingChunk []byte // the body chunk being forwarded
+	truncated    bool   // the upstream response was cut short
 }
 
-// maxOwnAnswer limits a response that a middleware produces by itself, which is
-// buffered. A higher buffer limit in the configuration raises it.
+// maxLocalBodyBytes limits the body of a response that a middleware produces by
+// itself, which is buffered. A higher buffer limit in the configuration raises
+// the limit.
 const maxLocalBodyBytes = 1 << 20
 
 var errBodyTooLarge = errors.New("an extension's response body must not exceed 1 MiB or the configured buffer limit")
 
-// ownAnswer is what the client gets in the place of an endpoint's. The caller holds mu.
+// localReply returns the local reply that the client gets instead of an
+// upstream response. It is the middleware's own response, or an error response
+// if the middleware failed. The caller must hold c.mu.
 func (c *call) localReply() filter.Reply {
 	switch {
 	case c.noMemory.Load():
@@ -146,7 +162,8 @@ func (c *call) localReply() filter.Reply {
 	return r
 }
 
-// lines are the headers of an answer of an extension's own, as far as they can be sent: name, value, name, value.
+// flattenHeaders returns the headers in h as alternating names and values. It
+// omits headers that cannot be sent.
 func flattenHeaders(h http.Header) (out []string) {
 	for _, key := range slices.Sorted(maps.Keys(h)) {
 		for _, v := range h[key] {
@@ -156,7 +173,9 @@ func flattenHeaders(h http.Header) (out []string) {
 	return out
 }
 
-// rewrite makes the answer's head what the middleware has written, and its body what it goes on to write. false: that is not an answer.
+// applyResponse replaces the response headers h with those that the middleware
+// has written, and the response body with the bytes that it writes next. It
+// returns false if the middleware has not produced a usable response.
 func (c *call) applyResponse(h *message.Head) bool {
 	if c.isTruncated() || c.noMemory.Load() {
 		return false
@@ -173,7 +192,8 @@ func (c *call) applyResponse(h *message.Head) bool {
 		c.x.SetBodySource(body)
 		return true
 	}
-	all, err := io.ReadAll(io.LimitReader(body, int64(c.localBodyLimit)+1)) // the endpoint's answer had none
+	// The upstream response had no body.
+	all, err := io.ReadAll(io.LimitReader(body, int64(c.localBodyLimit)+1))
 	if len(all) > c.localBodyLimit {
 		c.mu.Lock()
 		c.bodyTooLarge = true
@@ -195,7 +215,7 @@ func (c *call) isTruncated() bool {
 	return c.truncated
 }
 
-// writer is the ResponseWriter that the middleware gets.
+// responseWriter is the [http.ResponseWriter] that is passed to the middleware.
 type responseWriter call
 
 func (w *responseWriter) Header() http.Header {
@@ -206,7 +226,7 @@ func (w *responseWriter) Header() http.Header {
 }
 
 func (w *responseWriter) WriteHeader(status int) {
-	if status < http.StatusOK { // nobody waits for informational ones
+	if status < http.StatusOK { // informational responses are dropped
 		return
 	}
 	w.mu.Lock()
@@ -214,7 +234,9 @@ func (w *responseWriter) WriteHeader(status int) {
 	(*call)(w).beginResponse(status)
 }
 
-// begin takes the status, and stops if the request waits for this head. The caller holds mu.
+// beginResponse records the status of the middleware's response. If the request
+// is waiting for the response headers, it pauses the middleware. The caller
+// must hold c.mu.
 func (c *call) beginResponse(status int) {
 	if c.status != 0 || c.headersSent || c.returned {
 		return
@@ -235,7 +257,7 @@ func (w *responseWriter) Write(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch c.beginResponse(http.StatusOK); {
-	case c.passThrough && c.headersSent: // the client has had the endpoint's answer
+	case c.passThrough && c.headersSent: // the upstream response passed through
 	case c.requestEnded || c.returned:
 		return 0, errRequestEnded
 	case !c.headersSent:
@@ -254,7 +276,8 @@ func (w *responseWriter) Write(p []byte) (int, error) {
 
 var errRequestEnded = errors.New("request has already ended")
 
-// Flush implements [http.Flusher]: pieces are sent as they come.
+// Flush implements [http.Flusher]. It only starts the response, because each
+// chunk is forwarded as soon as it is written.
 func (w *responseWriter) Flush() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -263,10 +286,11 @@ func (w *responseWriter) Flush() {
 	}
 }
 
-// written is the answer's body, as the middleware writes it.
+// A writtenBody is the response body that the middleware writes, as a
+// [filter.BodySource]. Reading from it resumes the middleware.
 type writtenBody struct {
 	call    *call
-	unread  []byte // of the last piece
+	unread  []byte // the rest of the last chunk
 	done    bool
 	trailer *header.Fields
 }
@@ -283,7 +307,8 @@ func (b *writtenBody) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// finish is the end of the body: in order, unless the middleware or the endpoint has given up.
+// finish collects the trailers and returns io.EOF. It returns another error if
+// the middleware failed or the upstream response was truncated.
 func (b *writtenBody) finish() error {
 	c := b.call
 	if c.recovered != nil || c.isTruncated() || c.noMemory.Load() {

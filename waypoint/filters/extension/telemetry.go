@@ -13,8 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-// withSpan makes the waypoint's span the current one in ctx, if the request has
-// one.
+// withSpan returns a context in which the waypoint's span is the current span.
+// It returns ctx if the request has no span.
 func withSpan(ctx context.Context, r *telemetry.Record) context.Context {
 	const traceIDDigits = 32 // Zipkin's IDs may be shorter.
 	if r.TraceID == "" {
@@ -50,8 +50,8 @@ func RegisterCollectors(r prometheus.Registerer, e extend.Extension) error {
 	return nil
 }
 
-// guardedCollector turns the panics of a collector into errors. The registry
-// calls it on goroutines of its own.
+// guardedCollector turns the panics of a collector into errors. This is needed
+// because the registry calls collectors on separate goroutines.
 type guardedCollector struct{ prometheus.Collector }
 
 func (g guardedCollector) Describe(out chan<- *prometheus.Desc) {

@@ -1,32 +1,40 @@
-// Package extproc lets a service of the user's look at requests and answers, and change them: an external processor.
+// Package extproc implements Envoy's external processing filter, which lets a
+// user's service inspect and modify requests and responses.
 //
-// What it does: opens a stream to the service for each request, and tells it what the processing mode says of the head, the body and the trailers of the
-// request and of its answer. Each part waits until the service has said what becomes of it; a streamed body goes on piece by piece. The service may answer the
-// client itself. Where it fails, so does the request, unless failure_mode_allow is set.
+// The filter opens one stream to the external processor for each request. It
+// sends the headers, body and trailers of the request and the response, as
+// selected by the processing mode. Each part is held until the processor has
+// responded, and a streamed body is forwarded chunk by chunk. The processor may
+// also respond to the client itself. If the processor fails, the request fails
+// unless failure_mode_allow is set.
 //
-//	filter.go        the configuration, and where the request and the answer come by
-//	mode.go          which parts the service sees
-//	conversation.go  the stream: who sends, who waits for what
-//	look.go          one message, from its head to its trailers
-//	flow.go          a body that is streamed
-//	change.go        what the service wants changed
-//	observe.go       a service that only listens
-//	overhttp.go      a service that is asked over HTTP
+//	filter.go         configuration and filter entry points
+//	mode.go           processing modes
+//	session.go        the stream to the processor, and timeouts
+//	process.go        processing of one message, from headers to trailers
+//	streamed_body.go  streamed bodies
+//	mutation.go       header and body mutations, and attributes
+//	observe.go        observability_mode
+//	http.go           processors that are called over HTTP
 //
-// Configured by: envoy.extensions.filters.http.ext_proc.v3.ExternalProcessor, and ExtProcPerRoute at routes; fields/fields.txt has the fields. The service is a
-// cluster of the configuration, or an address (google_grpc).
+// The filter is configured by
+// envoy.extensions.filters.http.ext_proc.v3.ExternalProcessor, and by
+// ExtProcPerRoute on routes. fields/fields.txt lists the supported fields. The
+// processor is a configured cluster, or an address (google_grpc).
 //
-// Refuses: google_grpc with credentials, the body mode GRPC, a processing_request_modifier, and modes that Envoy refuses.
+// The filter chain fails closed on google_grpc with credentials, the body mode
+// GRPC, a processing_request_modifier, and modes that Envoy rejects.
 //
-// Writes: what the service changes; dynamic metadata, where metadata_options allow it; answers with the service's details, or with
-// ext_proc_error_…; counters http.<prefix>.ext_proc.*.
+// The filter writes the processor's mutations, dynamic metadata if
+// metadata_options allows it, local replies with the processor's details or
+// with ext_proc_error_*, and the counters http.<prefix>.ext_proc.*.
 //
 // # Differences from Envoy
 //
-// A service may not set headers that frame a message, save the content-length of a body that it has seen whole. A service that ends its stream in the middle of
-// a body that it has been given in the mode FULL_DUPLEX_STREAMED ends the message: what it has not given back is lost.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// A processor may not set framing headers, except the content-length of a body
+// that it has seen in full. If a processor closes its stream in the middle of a
+// FULL_DUPLEX_STREAMED body, the message is aborted, because the bytes that the
+// processor has not returned are lost.
 package extproc
 
 import (
@@ -49,16 +57,18 @@ import (
 	extprocv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_proc/v3"
 )
 
-// Envoy's defaults: how long the service may take for an answer, and for the end of its stream when it only listens.
+// These are Envoy's defaults for message_timeout, which limits the wait for
+// each response, and for deferred_close_timeout, which limits the wait for the
+// end of the stream in observability_mode.
 const (
 	defaultMessageTimeout       = 200 * time.Millisecond
 	defaultDeferredCloseTimeout = 5 * time.Second
 )
 
-// HTTP returns the compiler.
+// HTTP returns the compiler for the ext_proc HTTP filter.
 func HTTP(parts deps.Deps) filter.Compiler[filter.HTTP] {
 	o := parts.WithDefaults()
-	if o.Routes.Format.CEL == nil { // attributes are compiled in an environment that knows no node
+	if o.Routes.Format.CEL == nil { // an environment without node attributes
 		o.Routes.Format.CEL = cel.NewEnv(nil)
 	}
 	out := filter.NewStatsCompiler(
@@ -68,15 +78,17 @@ func HTTP(parts deps.Deps) filter.Compiler[filter.HTTP] {
 	return filter.WithPerRoute(out, func(c *extprocv3.ExtProcPerRoute) (any, error) { return compileRoute(c, o) })
 }
 
-// settings are what a route may overrule.
+// settings holds the configuration that a route can override.
 type settings struct {
-	service  *rpc.Service // nil: it is asked over HTTP
+	service  *rpc.Service // nil if httpService is set
 	mode     processingMode
 	failOpen bool
 
-	forwardNamespaces, receiveNamespaces []string         // namespaces of dynamic metadata that the service gets, and that it may write
-	attributes                           [2]attributeSet  // by side
-	httpService                          *rpc.HTTPService // nil: over gRPC
+	// forwardNamespaces and receiveNamespaces are the dynamic metadata
+	// namespaces that the processor receives and that it may write.
+	forwardNamespaces, receiveNamespaces []string
+	attributes                           [2]attributeSet  // by direction
+	httpService                          *rpc.HTTPService // nil for a gRPC processor
 }
 
 type httpFilter struct {
@@ -173,7 +185,8 @@ func (f *httpFilter) compileService(c *extprocv3.ExternalProcessor) (err error) 
 
 func (f *httpFilter) compileRulesAndStats(base string, c *extprocv3.ExternalProcessor) (err error) {
 	if f.mutationRules, err = callout.NewMutationRules(cmp.Or(c.GetMutationRules(),
-		&rulesv3.HeaderMutationRules{})); err != nil { // none: Envoy's defaults, not everything
+		// Without mutation_rules, Envoy's default restrictions apply.
+		&rulesv3.HeaderMutationRules{})); err != nil {
 		return fmt.Errorf("mutation_rules.%w", err)
 	}
 	forward := c.GetForwardRules()
@@ -195,12 +208,13 @@ func (f *httpFilter) compileRulesAndStats(base string, c *extprocv3.ExternalProc
 	return nil
 }
 
-// perRoute is an ExtProcPerRoute.
+// perRoute is a compiled ExtProcPerRoute.
 type perRoute struct {
 	overrides       *extprocv3.ExtProcOverrides
 	disabled        bool
 	initialMetadata []string
-	// compiled are those of the overrides that cannot be used as they are.
+	// compiled holds the overrides that need compiling: the mode, the service
+	// and the attributes.
 	compiled settings
 }
 
@@ -219,14 +233,16 @@ func compileRoute(c *extprocv3.ExtProcPerRoute, o *deps.Deps) (_ any, err error)
 		}
 	}
 	for _, h := range r.overrides.GetGrpcInitialMetadata() {
-		r.initialMetadata = append(r.initialMetadata, strings.ToLower(h.GetKey()), callout.HeaderValue(h)) // HTTP/2 has no capitals in names
+		// HTTP/2 header names are lower case.
+		r.initialMetadata = append(r.initialMetadata, strings.ToLower(h.GetKey()), callout.HeaderValue(h))
 	}
 	r.compiled.attributes, _, err = compileAttributes(o.Routes.Format.CEL, r.overrides.GetRequestAttributes(),
 		r.overrides.GetResponseAttributes())
 	return r, err
 }
 
-// of returns what holds for a request; nil: its route has switched the filter off.
+// settingsFor returns the settings for the request x, with its per-route
+// overrides applied. It returns nil if the route disables the filter.
 func (f *httpFilter) settingsFor(x *filter.Exchange) *settings {
 	nearest, ok := x.PerRoute(f.Name()).(*perRoute)
 	switch {
@@ -237,7 +253,9 @@ func (f *httpFilter) settingsFor(x *filter.Exchange) *settings {
 	}
 	s := f.settings
 	var initial [][]string
-	for _, c := range route.FilterConfigs(x, f.Name()) { // as in Envoy, a route overrules only what it names of what its virtual host says
+	// As in Envoy, a route overrides only the virtual host's settings that it
+	// specifies.
+	for _, c := range route.FilterConfigs(x, f.Name()) {
 		switch r, ok := c.(*perRoute); {
 		case !ok:
 		case r.disabled:
@@ -274,7 +292,8 @@ func (r *perRoute) applyTo(s *settings) {
 	}
 }
 
-// Request shows the service the request.
+// Request implements [filter.HTTP]. It sends the request to the processor and
+// applies the processor's response.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	s := f.settingsFor(x)
 	if s == nil || s.mode.sendsNothing() {
@@ -295,7 +314,7 @@ func (f *httpFilter) startSession(s *settings, x *filter.Exchange) *session {
 	return c
 }
 
-// ResponseAlone implements [filter.Bystander].
+// OnLocalReply implements [filter.LocalReplyObserver].
 func (f *httpFilter) OnLocalReply(x *filter.Exchange) {
 	if s := f.settingsFor(x); s != nil && !s.mode[dirResponse].sendsNothing() {
 		f.startSession(s, x)
@@ -303,7 +322,8 @@ func (f *httpFilter) OnLocalReply(x *filter.Exchange) {
 	}
 }
 
-// Response shows it the answer.
+// Response implements [filter.Responder]. It sends the response to the
+// processor and applies the processor's changes.
 func (f *httpFilter) Response(x *filter.Exchange) {
 	if c, ok := x.Local(f).(*session); ok && !c.isStopped() {
 		c.processMessage(dirResponse, x.Response)

@@ -25,17 +25,19 @@ import (
 	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/ext_proc/v3"
 )
 
-// processor is an external processor over real gRPC. It says one thing after the other, in protobuf JSON: "hang" waits until the proxy gives up, "end" ends the
-// stream, and "more" listens on.
+// fakeProcessor is an external processor over real gRPC. It responds to each
+// message with the next entry of its script, which is protobuf JSON or a
+// command. "hang" waits until the proxy cancels, "end" closes the stream, and
+// "more" waits for the next message without responding.
 type fakeProcessor struct {
 	servicev3.UnimplementedExternalProcessorServer
 	script      []string
-	hanging     chan struct{} // not nil: closed when it hangs
+	hanging     chan struct{} // if non-nil, closed at "hang"
 	mu          sync.Mutex
 	received    []string
-	streamEnded chan struct{} // told when a stream has ended
+	streamEnded chan struct{} // receives a value when a stream ends
 
-	address string // at which it listens
+	address string // the listening address
 }
 
 func (p *fakeProcessor) Process(s servicev3.ExternalProcessor_ProcessServer) error {
@@ -72,7 +74,8 @@ func (p *fakeProcessor) Process(s servicev3.ExternalProcessor_ProcessServer) err
 	return nil
 }
 
-// begin starts the processor, and makes a filter that asks it.
+// startFilter starts the processor and returns a filter that calls it. config
+// holds additional JSON fields for the filter.
 func (p *fakeProcessor) startFilter(t *testing.T, config string) filter.HTTP {
 	t.Helper()
 	p.streamEnded = make(chan struct{}, 10)
@@ -82,7 +85,7 @@ func (p *fakeProcessor) startFilter(t *testing.T, config string) filter.HTTP {
 	}
 	server := grpc.NewServer()
 	servicev3.RegisterExternalProcessorServer(server, p)
-	go func() { _ = server.Serve(l) }() // ends with Stop
+	go func() { _ = server.Serve(l) }() // returns after Stop
 	t.Cleanup(server.Stop)
 	m := cluster.NewManager(cluster.Options{})
 	t.Cleanup(m.Close)
@@ -114,13 +117,15 @@ const (
 	failOpenConfig   = `,"failure_mode_allow":true`
 )
 
-// A request with the body "hello", and what comes of it. e2e/extproc has the other cases, beside a real Envoy.
+// TestRequestProcessing verifies the result for a request with the body "hello"
+// under various processor responses. The end-to-end tests compare the other
+// cases with a real Envoy.
 func TestRequestProcessing(t *testing.T) {
 	for _, c := range []struct {
 		name, config string
 		responses    []string
-		status       int    // 0: it goes on
-		body         string // that goes on
+		status       int    // 0 if the request continues
+		body         string // the forwarded body
 	}{
 		{"nothing changes", "", []string{continueResponse}, 0, "hello"},
 		{"the service ends its stream: it has seen enough", "", []string{"end"}, 0, "hello"},
@@ -180,12 +185,13 @@ func TestRequestProcessing(t *testing.T) {
 			if status != c.status || !strings.HasPrefix(body, c.body) || c.body == "" && body != "" {
 				t.Errorf("%d %q, want %d %q; the service was shown %v", status, body, c.status, c.body, p.received)
 			}
-			<-p.streamEnded // it hears of the end
+			<-p.streamEnded // the processor sees the stream end
 		})
 	}
 }
 
-// sent is the body that goes on.
+// forwardedBody returns the body that the filter forwards, or the error from
+// reading it.
 func forwardedBody(x *filter.Exchange) string {
 	l := CallbacksOf(x)
 	if l.BodySource == nil {
@@ -199,7 +205,8 @@ func forwardedBody(x *filter.Exchange) string {
 	return b.String()
 }
 
-// The client leaves while the service thinks: nobody waits any longer, and the service hears of it.
+// TestClientDisconnectCancelsStream verifies that the filter stops waiting and
+// ends the processor's stream if the client disconnects.
 func TestClientDisconnectCancelsStream(t *testing.T) {
 	p := &fakeProcessor{script: []string{"hang"}, hanging: make(chan struct{})}
 	f := p.startFilter(t, "")
@@ -212,7 +219,9 @@ func TestClientDisconnectCancelsStream(t *testing.T) {
 	<-p.streamEnded
 }
 
-// A service has some time to end its side. Once it has, nothing waits for that time: it would keep all requests of the last moments in memory.
+// TestSessionIsReleasedWhenStreamEnds verifies that the close timer is stopped
+// once the processor has closed its side of the stream. Otherwise the timers
+// would keep all recent requests in memory.
 func TestSessionIsReleasedWhenStreamEnds(t *testing.T) {
 	f := (&fakeProcessor{}).startFilter(t, `,"observability_mode":true,"deferred_close_timeout":"3600s"`)
 	x := New("GET", "/")
@@ -243,7 +252,8 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 	}
 }
 
-// A service that is named by its address is no cluster of the configuration, and may listen all the same.
+// TestObserverByAddress verifies that observability_mode works with a processor
+// that is configured by address and therefore has no cluster.
 func TestObserverByAddress(t *testing.T) {
 	p := &fakeProcessor{}
 	clusters := p.startFilter(t, "").(*httpFilter).Clusters
@@ -263,7 +273,9 @@ func TestObserverByAddress(t *testing.T) {
 	}
 }
 
-// The names of a route's metadata may have capitals, with which a server of HTTP/2 would refuse the stream.
+// TestPerRouteMetadataIsLowercased verifies that the keys of a route's
+// grpc_initial_metadata may contain upper-case letters, for which an HTTP/2
+// server would reject the stream.
 func TestPerRouteMetadataIsLowercased(t *testing.T) {
 	f := (&fakeProcessor{script: []string{`{"request_headers":{}}`}}).startFilter(t, "")
 	config, err := HTTP(deps.Deps{}).NewRoute(ParseJSON(t, &extprocv3.ExtProcPerRoute{},

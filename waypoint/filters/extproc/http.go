@@ -12,7 +12,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/rpc"
 )
 
-// post asks a service over HTTP (http_service): the question is JSON in the body of a POST, and so is the answer.
+// sendOverHTTP sends q to a processor that is configured with http_service, and
+// queues its response. q is sent as JSON in the body of a POST request, and the
+// response body is JSON too.
 func (c *session) sendOverHTTP(q *procRequest) error {
 	body, err := protojson.Marshal(q)
 	if err != nil {

@@ -6,7 +6,7 @@ import (
 	extprocv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_proc/v3"
 )
 
-// side is one of the two messages.
+// A direction selects the request or the response.
 type direction uint8
 
 const (
@@ -14,23 +14,26 @@ const (
 	dirResponse
 )
 
-// mode is which parts of the two messages the service sees.
+// A processingMode selects the parts of the request and of the response that
+// are sent to the processor. It is indexed by direction.
 type processingMode [2]messageMode
 
-// parts of one message.
+// A messageMode selects the parts of one message that are sent to the
+// processor.
 type messageMode struct {
 	headers, trailers bool
 	body              extprocv3.ProcessingMode_BodySendMode
 }
 
-// duplex tells whether the service gives the body back at its own pace.
+// isDuplex reports whether the body mode is FULL_DUPLEX_STREAMED, in which the
+// processor returns the body at its own pace.
 func (p messageMode) isDuplex() bool { return p.body == extprocv3.ProcessingMode_FULL_DUPLEX_STREAMED }
 
 func (p messageMode) isStreamed() bool {
 	return p.body == extprocv3.ProcessingMode_STREAMED || p.isDuplex()
 }
 
-// nothing tells whether the service sees nothing of the message.
+// sendsNothing reports whether no part of the message is sent to the processor.
 func (p messageMode) sendsNothing() bool {
 	return !p.headers && !p.trailers && p.body == extprocv3.ProcessingMode_NONE
 }
@@ -48,7 +51,8 @@ func (m processingMode) sendsOnlyHeaders() bool {
 	return true
 }
 
-// newMode reads a configured mode: heads are sent by default, trailers are not.
+// newProcessingMode converts and validates a configured mode. By default,
+// headers are sent and trailers are not.
 func newProcessingMode(c *extprocv3.ProcessingMode) (processingMode, error) {
 	m := processingMode{
 		{
@@ -77,7 +81,8 @@ func (m processingMode) validate() error {
 	return nil
 }
 
-// override is the mode that a service asks for in its answer to a head: a head or trailers of which it says nothing stay as they are configured.
+// withOverride returns m with the processor's mode override c applied. Header
+// and trailer modes that c leaves at DEFAULT keep their configured values.
 func (m processingMode) withOverride(c *extprocv3.ProcessingMode) processingMode {
 	for s, requested := range [...][2]extprocv3.ProcessingMode_HeaderSendMode{
 		{c.GetRequestHeaderMode(), c.GetRequestTrailerMode()}, {c.GetResponseHeaderMode(), c.GetResponseTrailerMode()},
@@ -93,7 +98,9 @@ func (m processingMode) withOverride(c *extprocv3.ProcessingMode) processingMode
 	return m
 }
 
-// allows tells whether a service may ask for the mode. The request's head is over by then.
+// allowsMode reports whether the processor may override the mode with m. The
+// request header mode is ignored, because the request headers have already been
+// sent.
 func (f *httpFilter) allowsMode(m processingMode) bool {
 	if m.validate() != nil {
 		return false

@@ -15,12 +15,14 @@ import (
 	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/ext_proc/v3"
 )
 
-// shows tells whether the service gets to see a header.
+// shouldForward reports whether forward_rules allow the named header to be sent
+// to the processor.
 func (f *httpFilter) shouldForward(name string) bool {
 	return (f.allowedHeaders.IsEmpty() || f.allowedHeaders.Match(name)) && !f.disallowedHeaders.Match(name)
 }
 
-// headers are those that the service sees, pseudo-headers among them.
+// headerMap returns the headers of h that are sent to the processor, including
+// pseudo-headers.
 func (f *httpFilter) headerMap(h callout.HeaderView) *corev3.HeaderMap {
 	out := &corev3.HeaderMap{}
 	h.Lines(func(name, value string) {
@@ -32,8 +34,10 @@ func (f *httpFilter) headerMap(h callout.HeaderView) *corev3.HeaderMap {
 	return out
 }
 
-// change does what the service wants: first it removes, then it sets. whole: the service gives the whole message, and may name its method. An error means that it wants
-// what cannot be.
+// applyHeaderMutation applies the processor's mutation m to h. It removes
+// headers first and then sets headers. replacing is true if the processor
+// replaces the whole message, in which case it may also set :method. An error
+// means that the mutation is invalid or forbidden.
 func (f *httpFilter) applyHeaderMutation(h callout.HeaderView, m *servicev3.HeaderMutation, replacing bool) error {
 	for _, name := range m.GetRemoveHeaders() {
 		name = strings.ToLower(name)
@@ -46,14 +50,16 @@ func (f *httpFilter) applyHeaderMutation(h callout.HeaderView, m *servicev3.Head
 			return invalidMutationError("Invalid character in remove_headers mutation.")
 		}
 		removable := h
-		removable.AllowContentLength = true // A message without content-length is still framed correctly.
+		// A message without content-length is still framed correctly.
+		removable.AllowContentLength = true
 		removable.Del(name)
 	}
 	for _, o := range m.GetSetHeaders() {
 		if o.GetHeader() == nil {
 			continue
 		}
-		name, value := strings.ToLower(o.GetHeader().GetKey()), string(o.GetHeader().GetRawValue()) // Envoy does not look at value, either
+		// Envoy also ignores the value field.
+		name, value := strings.ToLower(o.GetHeader().GetKey()), string(o.GetHeader().GetRawValue())
 		if value != "" && o.GetHeader().GetValue() != "" {
 			return invalidMutationError("Only one of value or raw_value in the HeaderValue message should be set.")
 		}
@@ -64,18 +70,20 @@ func (f *httpFilter) applyHeaderMutation(h callout.HeaderView, m *servicev3.Head
 				continue
 			}
 		}
-		if name == "host" { // in whatever message
+		if name == "host" { // in requests and responses alike
 			name = ":authority"
 		}
 		if got := h.Set(name, value, o.GetAppend().GetValue()); got == callout.InvalidPseudoHeader ||
-			got == callout.InvalidHeader { //nolint:staticcheck // Envoy looks at nothing else
+			got == callout.InvalidHeader { //nolint:staticcheck // Envoy checks nothing else
 			return invalidMutationError("Invalid character in set_headers mutation.")
 		}
 	}
 	return nil
 }
 
-// may tells whether the rules let the service change a header.
+// canMutate reports whether mutation_rules allow the processor to set or remove
+// the named header. It returns an error if the rules treat a forbidden mutation
+// as an error.
 func (f *httpFilter) canMutate(name string, remove bool) (bool, error) {
 	ok, err := f.mutationRules.Allow(name, remove)
 	if !ok {
@@ -88,7 +96,8 @@ func (f *httpFilter) canMutate(name string, remove bool) (bool, error) {
 	return ok, nil
 }
 
-// changedBody is what the service puts in the place of a body that it was shown, or of a piece of it.
+// mutatedBody returns the bytes with which the processor replaces a body or a
+// chunk. changed is false if the original bytes are kept.
 func mutatedBody(m *servicev3.BodyMutation) (body []byte, changed bool, _ error) {
 	switch m := m.GetMutation().(type) {
 	case *servicev3.BodyMutation_Body:
@@ -101,7 +110,8 @@ func mutatedBody(m *servicev3.BodyMutation) (body []byte, changed bool, _ error)
 	return nil, false, nil
 }
 
-// spaceless is a text as the details of an answer have it.
+// sanitizeDetails replaces the spaces and control characters in s with
+// underscores, for use as response code details.
 func sanitizeDetails(s string) string {
 	return strings.Map(func(r rune) rune {
 		if r <= ' ' || r == 0x7f {
@@ -111,13 +121,16 @@ func sanitizeDetails(s string) string {
 	}, s)
 }
 
-// attributes are what the service is told of the request beside its message: CEL expressions, by their text.
+// An attributeSet holds the compiled CEL expressions, keyed by their source,
+// whose values are sent to the processor with a message.
 type attributeSet map[string]*cel.Program
 
-// namespace is where the service finds them, whatever the filter is called.
+// attributeNamespace is the key under which the processor receives the
+// attributes, regardless of the filter's name.
 const attributeNamespace = "envoy.filters.http.ext_proc"
 
-// newAttributes compiles those of both sides.
+// compileAttributes compiles the lists of request attributes and response
+// attributes. It returns a note for each unsupported attribute.
 func compileAttributes(env *cel.Env, lists ...[]string) (both [2]attributeSet, notes []string, err error) {
 	for s, list := range lists {
 		both[s] = attributeSet{}
@@ -133,7 +146,9 @@ func compileAttributes(env *cel.Env, lists ...[]string) (both [2]attributeSet, n
 	return both, notes, nil
 }
 
-// of evaluates them. answer is the answer's head, which the record does not have yet; nil: there is none.
+// evaluate returns the values of the attributes for the record r. response
+// holds the response headers, which are not in the record yet. It is nil if
+// there is no response.
 func (a attributeSet) evaluate(r *telemetry.Record, response *message.Head) map[string]*structpb.Struct {
 	if len(a) == 0 {
 		return nil

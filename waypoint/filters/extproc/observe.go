@@ -14,10 +14,13 @@ import (
 	extprocv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_proc/v3"
 )
 
-// maxBehind is how many messages a service that only listens may be behind. One that is slower loses the rest: nobody waits for it.
+// maxObserveQueue is the number of messages that may be queued for a processor
+// in observability_mode. A slower processor misses the remaining messages,
+// because the request never waits for it.
 const maxObserveQueue = 64
 
-// observe tells a service that only listens (observability_mode) of a message, and lets it go on.
+// observe sends a message to a processor in observability_mode, and lets the
+// message continue without waiting for a response.
 func (c *session) observe(s direction, h *message.Head) filter.Action {
 	if err := c.knownObserverError(); err != nil && err != io.EOF && !c.failOpen {
 		if action := c.actionForError(err, false); action != filter.Continue {
@@ -38,8 +41,8 @@ func (c *session) observe(s direction, h *message.Head) filter.Action {
 	return filter.Continue
 }
 
-// observed is a message that is queued for an observing processor. It can
-// outlive its request, so it holds size bytes of the budget itself.
+// An observedMessage is a message that is queued for an observing processor. It
+// can outlive its request, so it holds size bytes of the budget itself.
 type observedMessage struct {
 	request *procRequest
 	size    int64
@@ -58,7 +61,8 @@ func (c *session) sendObserved() {
 	c.closeStream()
 }
 
-// unheard is why the service cannot be told of a request, as far as that is known by now: nobody waits to find out.
+// knownObserverError returns the reason why messages cannot reach the observing
+// processor, or nil if none is known yet. It does not block.
 func (c *session) knownObserverError() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -69,7 +73,8 @@ func (c *session) knownObserverError() error {
 	return c.err
 }
 
-// mention passes something on to the service, unless that is too far behind.
+// enqueueObserved queues q for the observing processor. If the queue is full or
+// memory is short, it drops q and all later messages of the request.
 func (c *session) enqueueObserved(q *procRequest) {
 	if c.observerLagging.Load() {
 		return
@@ -86,14 +91,15 @@ func (c *session) enqueueObserved(q *procRequest) {
 	c.f.incCounter("streams_failed")
 }
 
-// observer shows the service a body that passes.
+// A bodyObserver is a body filter that copies the body and the trailers to an
+// observing processor.
 type bodyObserver struct {
 	session   *session
 	direction direction
 	messageMode
 }
 
-// Data implements [filter.Body].
+// Data implements [filter.BodyFilter].
 func (o *bodyObserver) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 	last := trailers != nil && trailers.Len() == 0
 	if o.body == extprocv3.ProcessingMode_STREAMED && (len(p) > 0 || last) {

@@ -18,7 +18,8 @@ import (
 	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/ext_proc/v3"
 )
 
-// look shows the service a message, as far as its mode says, and does what it wants.
+// processMessage sends the message with the headers h to the processor, as the
+// processing mode requires, and applies the processor's responses.
 func (c *session) processMessage(s direction, h *message.Head) filter.Action {
 	c.captureContext(s)
 	if c.f.observeOnly {
@@ -26,7 +27,7 @@ func (c *session) processMessage(s direction, h *message.Head) filter.Action {
 	}
 	hasBody := c.x.HasBody()
 	if p := c.mode[s]; h.Upgrade != "" && !p.isStreamed() {
-		hasBody = false // what follows such a head has no end
+		hasBody = false // an upgraded stream cannot be buffered
 	}
 	p := &c.mode[s]
 	var early *streamedBody
@@ -47,14 +48,14 @@ func (c *session) processMessage(s direction, h *message.Head) filter.Action {
 		}
 	}
 	if h.Upgrade != "" && !p.isStreamed() && early == nil {
-		hasBody = false // The processor has overridden the mode.
+		hasBody = false // the processor has overridden the mode
 	}
 	if !hasBody || c.isStopped() && early == nil {
 		return filter.Continue
 	}
 	if p.body != extprocv3.ProcessingMode_NONE && !c.f.allowContentLength &&
 		(p.body != extprocv3.ProcessingMode_BUFFERED || !p.headers) {
-		h.Fields.Del(header.ContentLength) // the service may change how long the body is
+		h.Fields.Del(header.ContentLength) // the processor may change the length
 	}
 	switch {
 	case early != nil:
@@ -67,7 +68,9 @@ func (c *session) processMessage(s direction, h *message.Head) filter.Action {
 	return filter.Continue
 }
 
-// after says what becomes of the message when the request's goroutine has asked about a part of it. given is that of settle.
+// actionForError returns the filter's action after a round trip on the
+// request's goroutine has returned err, which may be nil. bodyLost is passed to
+// replyForError.
 func (c *session) actionForError(err error, bodyLost bool) filter.Action {
 	if errors.Is(err, callout.ErrAborted) {
 		return filter.Abandon
@@ -80,7 +83,9 @@ func (c *session) actionForError(err error, bodyLost bool) filter.Action {
 	return filter.Continue
 }
 
-// describe notes what the service is told beside the message: the goroutines of bodies cannot look at the request.
+// captureContext saves the metadata and the attributes that are sent with the
+// message in direction s. They are captured in advance because body goroutines
+// cannot access the exchange.
 func (c *session) captureContext(s direction) {
 	c.metadataContext[s] = callout.SelectMetadata(c.forwardNamespaces, func(name string) *structpb.Struct {
 		if m := c.x.Metadata.Struct(name); m != nil {
@@ -91,7 +96,9 @@ func (c *session) captureContext(s direction) {
 	c.attributeValues[s] = c.attributes[s].evaluate(c.x.Record, c.x.Response)
 }
 
-// question begins a question about a message, and notes that the service is shown something of it. The first one has the attributes.
+// newRequest returns a processing request for direction s without its payload,
+// and records that the message is being sent to the processor. Only the first
+// request of each direction has the attributes.
 func (c *session) newRequest(s direction) *procRequest {
 	q := &procRequest{
 		MetadataContext: c.metadataContext[s], Attributes: c.attributeValues[s], ObservabilityMode: c.f.observeOnly,
@@ -134,7 +141,9 @@ func (c *session) trailersRequest(s direction, t *header.Fields) *procRequest {
 	return q
 }
 
-// expect returns the part of an answer that is waited for: of the two, the one about that message. what names it.
+// expectResponse returns parts[s], the field of a processing response that
+// belongs to direction s. If that field is not set, it returns a
+// spuriousMessageError that mentions partName.
 func expectResponse[T any](c *session, s direction, partName string, parts ...*T) (*T, error) {
 	if parts[s] == nil {
 		return nil, spuriousMessageError("expected a response to " + partName)
@@ -143,7 +152,9 @@ func expectResponse[T any](c *session, s direction, partName string, parts ...*T
 	return parts[s], nil
 }
 
-// limit is how long the service may take to answer.
+// messageTimeout returns how long the processor may take to respond about
+// direction s. It returns 0, which means no timeout, in FULL_DUPLEX_STREAMED
+// mode.
 func (c *session) messageTimeout(s direction) time.Duration {
 	if c.mode[s].isDuplex() {
 		return 0
@@ -151,7 +162,9 @@ func (c *session) messageTimeout(s direction) time.Duration {
 	return max(c.f.timeout, time.Nanosecond)
 }
 
-// ask asks on the request's goroutine, and waits for the answer. begin is for a head, and is called in between; nil: it is about something else.
+// roundTrip sends q and waits for the response. It must be called on the
+// request's goroutine. startBody is non-nil if q carries headers, and is called
+// between sending and waiting.
 func (c *session) roundTrip(s direction, q *procRequest, startBody func()) (*procResponse, error) {
 	if !c.x.OnAbort(c.cancelForDownstream) {
 		return nil, callout.ErrAborted
@@ -170,7 +183,8 @@ func (c *session) roundTrip(s direction, q *procRequest, startBody func()) (*pro
 		if err != nil || a.GetResponse() != nil || a.GetModeOverride() == nil || s != dirRequest {
 			return a, err
 		}
-		// It says first how it wants to see the body.
+		// The processor may override the body mode before it responds to the
+		// headers.
 		if was := c.mode[s].isDuplex(); !c.overrideMode(a.GetModeOverride()) || was || !c.mode[s].isDuplex() {
 			return nil, spuriousMessageError(
 				"a message with only mode_override can only switch the request body mode to FULL_DUPLEX_STREAMED")
@@ -178,7 +192,8 @@ func (c *session) roundTrip(s direction, q *procRequest, startBody func()) (*pro
 	}
 }
 
-// changeMode does as the service asks, if it may.
+// overrideMode applies the processor's mode override m if the configuration
+// allows it, and reports whether it did.
 func (c *session) overrideMode(m *extprocv3.ProcessingMode) bool {
 	if m == nil || !c.f.allowModeOverride || c.f.sendBodyEarly || c.f.mode[dirRequest].isDuplex() ||
 		c.f.mode[dirResponse].isDuplex() {
@@ -192,7 +207,10 @@ func (c *session) overrideMode(m *extprocv3.ProcessingMode) bool {
 	return true
 }
 
-// obeyHead does what the service says of a head. replaced: it has given the whole message, and sees nothing more of it.
+// applyHeadersResponse applies the processor's response a to the headers h.
+// early is the body if it is already being streamed. replaced is true if the
+// processor replaced the whole message, in which case it is sent no further
+// parts of it.
 func (c *session) applyHeadersResponse(
 	s direction, h *message.Head, a *procResponse, early *streamedBody,
 ) (replaced bool, _ error) {
@@ -204,7 +222,8 @@ func (c *session) applyHeadersResponse(
 	m := r.GetResponse()
 	replaced = m.GetStatus() == servicev3.CommonResponse_CONTINUE_AND_REPLACE
 	if early == nil {
-		c.overrideMode(a.GetModeOverride()) // The new mode decides who controls content-length.
+		// The new mode decides whether the processor controls content-length.
+		c.overrideMode(a.GetModeOverride())
 	}
 	length := c.mode[s].body == extprocv3.ProcessingMode_BUFFERED || c.f.allowContentLength
 	if err := c.f.applyHeaderMutation(callout.HeaderView{Head: h, Fields: &h.Fields, AllowContentLength: length},
@@ -243,7 +262,8 @@ func (c *session) applyHeadersResponse(
 	return true, nil
 }
 
-// learn takes the metadata that the service may write.
+// applyMetadata stores the dynamic metadata in a, for the namespaces that the
+// processor may write.
 func (c *session) applyMetadata(a *procResponse) {
 	for _, name := range c.receiveNamespaces {
 		if s := a.GetDynamicMetadata().GetFields()[name].GetStructValue(); s != nil {
@@ -252,7 +272,9 @@ func (c *session) applyMetadata(a *procResponse) {
 	}
 }
 
-// reroute routes the request anew if its head has changed and the service, or the configuration, wants it.
+// maybeClearRoute clears the request's cached route if the processor has
+// mutated the request headers and either the processor or route_cache_action
+// requests it.
 func (c *session) maybeClearRoute(s direction, m *servicev3.CommonResponse) {
 	switch wanted := m.GetClearRouteCache(); {
 	case s != dirRequest:
@@ -268,13 +290,15 @@ func (c *session) maybeClearRoute(s direction, m *servicev3.CommonResponse) {
 	}
 }
 
-// whole shows the service the body in one piece, or its beginning if it may be longer than that.
+// processBufferedBody buffers the body, sends it to the processor in one
+// message and applies the response. In BUFFERED_PARTIAL mode, it sends only as
+// much as fits in the buffer.
 func (c *session) processBufferedBody(s direction, h *message.Head) filter.Action {
 	partial := c.mode[s].body == extprocv3.ProcessingMode_BUFFERED_PARTIAL
 	bufferLimit := c.x.BodyLimit()
 	limit := bufferLimit
 	if !partial {
-		limit++ // tells a body that is too long
+		limit++ // one more byte detects an oversized body
 	}
 	body, complete, err := c.x.ReadBody(limit)
 	switch {
@@ -296,7 +320,9 @@ func (c *session) processBufferedBody(s direction, h *message.Head) filter.Actio
 	return c.actionForError(err, false)
 }
 
-// obeyBody does what the service says of the body, or of its first part, which was that long.
+// applyBodyResponse applies the processor's response a to a buffered body. was
+// is the number of bytes that were sent to the processor. If partial is true,
+// they may be only a prefix of the body.
 func (c *session) applyBodyResponse(s direction, h *message.Head, a *procResponse, was int, partial bool) error {
 	r, err := expectResponse(c, s, "a body", a.GetRequestBody(), a.GetResponseBody())
 	if err != nil {
@@ -339,13 +365,13 @@ func (c *session) applyTrailersResponse(s direction, t *header.Fields, a *procRe
 	return c.f.applyHeaderMutation(callout.HeaderView{Fields: t}, r.GetHeaderMutation(), false)
 }
 
-// front puts something in the place of the first bytes of a body.
+// A prefixReplacer is a body filter that replaces the first bytes of a body.
 type prefixReplacer struct {
 	remaining   int
 	replacement []byte
 }
 
-// Data implements [filter.Body].
+// Data implements [filter.BodyFilter].
 func (f *prefixReplacer) Data(p []byte, _ *header.Fields) ([]byte, error) {
 	n := min(f.remaining, len(p))
 	f.remaining -= n

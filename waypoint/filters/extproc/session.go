@@ -27,69 +27,88 @@ import (
 
 const processMethod = "/envoy.service.ext_proc.v3.ExternalProcessor/Process"
 
-// Names for what is sent and what comes.
+// procRequest and procResponse are the messages that are sent to the external
+// processor and received from it.
 type (
 	procRequest  = servicev3.ProcessingRequest
 	procResponse = servicev3.ProcessingResponse
 )
 
-// conversation is what the service is told of one request and of its answer, on one stream, and what it says. The request's goroutine takes part, and those that
-// carry bodies: both messages may be under way at once.
+// A session is the exchange with the external processor about one request and
+// its response, over one stream. It is used by the request's goroutine and by
+// the goroutines that carry bodies, because the request and the response may be
+// in flight at the same time.
 type session struct {
 	f *httpFilter
 	*settings
-	x      *filter.Exchange // for the request's goroutine alone, as is mode
-	mode   processingMode   // that of the settings, unless the service has changed it
-	ctx    context.Context  //nolint:containedctx // it is the request's
+	// x and mode may be used only on the request's goroutine.
+	x *filter.Exchange
+	// mode is the configured mode, unless the processor has overridden it.
+	mode   processingMode
+	ctx    context.Context //nolint:containedctx // lives as long as the request
 	cancel context.CancelCauseFunc
-	// What the stream begins with: how bodies are sent, and headers that make it a part of the request's trace.
+	// protocolConfig and traceHeaders are sent when the stream opens. They
+	// specify the body modes and make the stream part of the request's trace.
 	protocolConfig *servicev3.ProtocolConfiguration
 	traceHeaders   header.Fields
-	// What the service is told beside each message; attributes until they have been sent.
+	// metadataContext and attributeValues are sent to the processor with the
+	// messages of each direction. attributeValues is cleared once it has been
+	// sent.
 	metadataContext [2]*corev3.Metadata
 	attributeValues [2]map[string]*structpb.Struct
 
-	sendMu       sync.Mutex // held by who sends
-	stream       *rpc.Stream
-	retryRequest *procRequest // until the service has said something, or heard more
-	sendClosed   bool         // nobody may send any more
-	closeTimer   *time.Timer  // for the service to end its side; nil: ours has not ended
+	sendMu sync.Mutex // held while sending
+	stream *rpc.Stream
+	// retryRequest is the first request of the stream. It is kept until a
+	// second one is sent, so that it can be resent if the processor never saw
+	// the stream.
+	retryRequest *procRequest
+	sendClosed   bool // nothing more may be sent
+	// closeTimer limits how long the processor may take to close its side of
+	// the stream. It is nil until the proxy has closed its own side.
+	closeTimer *time.Timer
 
-	// memory accounts for the processor's responses: the one that is being
-	// received, those in said, and bodies that replace the original ones.
+	// memory reserves the processor's responses: the response that is being
+	// received, the queued responses, and bodies that replace the original
+	// bodies.
 	memory          *filter.Reservation
-	maxMessageBytes int // size of the largest response
+	maxMessageBytes int // size limit for a processor response
 
-	drainTimer      *time.Timer          // ends an observer's stream if it does not catch up
-	observeQueue    chan observedMessage // for a service that only listens
-	observerLagging atomic.Bool          // it is too slow, and hears no more
+	// drainTimer cancels the stream of an observing processor that does not
+	// catch up after the request has ended.
+	drainTimer      *time.Timer
+	observeQueue    chan observedMessage // used only in observability_mode
+	observerLagging atomic.Bool          // too slow, so later messages are dropped
 
 	mu                sync.Mutex
 	stateChanged      sync.Cond
-	responses         [2][]*procResponse // and nobody has looked at
-	queuedBytes       int                // of their bodies
+	responses         [2][]*procResponse // received but not yet consumed
+	queuedBytes       int                // memory used by responses
 	waiters           [2]*responseWaiter
-	messageSent       [2]bool // the service has been shown something of the message
-	abandoned         [2]bool // the message: nobody needs to hear of it
+	messageSent       [2]bool // the processor has been sent a part
+	abandoned         [2]bool // the message's reader has been closed
 	ignored           [2]bool // responses about the message are dropped
 	immediateResponse *servicev3.ImmediateResponse
-	err               error // the service says no more; io.EOF: in order
-	stopped           bool  // what it says does not matter any more
+	err               error // why the stream ended; io.EOF if cleanly
+	stopped           bool  // further responses are ignored
 }
 
-// wait is somebody who waits for the service. The service may ask for more time, once.
+// A responseWaiter is a pending wait for a response from the processor. The
+// processor may extend its timeout once.
 type responseWaiter struct {
 	timer    *time.Timer
 	extended bool
-	sending  bool // the message has not been sent completely
-	timedOut bool // the timer has expired
+	sending  bool // the request is still being sent
+	timedOut bool
 }
 
-// maxUnread is how much of the bodies that the service gives may wait for whoever sends them on. Envoy's buffers hold as much.
+// maxQueuedBytes limits the size of the processor's responses that are waiting
+// to be forwarded. Envoy's buffers hold the same amount.
 const maxQueuedBytes = 1 << 20
 
-// minMaxMessage is gRPC's usual message size limit. A larger buffer limit raises
-// it, so that the processor can return any body that it was sent.
+// defaultMaxMessageBytes is gRPC's usual message size limit. A larger buffer
+// limit raises the limit, so that the processor can return any body that it was
+// sent.
 const defaultMaxMessageBytes = 4 << 20
 
 func newSession(f *httpFilter, s *settings, x *filter.Exchange) *session {
@@ -106,21 +125,24 @@ func newSession(f *httpFilter, s *settings, x *filter.Exchange) *session {
 	return c
 }
 
-// errOver: the request is over.
+// errRequestEnded is returned for operations on a session whose request has
+// ended.
 var errRequestEnded = errors.New("request has already ended")
 
-// close ends the conversation.
+// close ends the session. It is called when the request ends.
 func (c *session) close() {
 	c.stop()
 	if c.observeQueue != nil {
 		c.drainTimer = time.AfterFunc(c.f.deferredCloseTimeout, func() { c.cancel(errRequestEnded) })
-		close(c.observeQueue) // what it has not heard yet it still hears
+		close(c.observeQueue) // queued messages are still sent
 		return
 	}
 	c.closeStream()
 }
 
-// giveUp ends all asking, and tells whether it had ended before.
+// stop ends the processing, so that no more messages are sent to the processor,
+// and wakes all waiters. It reports whether the session had already been
+// stopped.
 func (c *session) stop() (wasStopped bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -129,9 +151,10 @@ func (c *session) stop() (wasStopped bool) {
 	return wasStopped
 }
 
-// farewell tells the service that nothing more comes, and gives it a moment to end its side.
+// closeStream closes the sending side of the stream, and gives the processor a
+// grace period to close its side.
 func (c *session) closeStream() {
-	grace := time.Second // Envoy's
+	grace := time.Second // as in Envoy
 	if c.f.observeOnly {
 		grace = c.f.deferredCloseTimeout
 	}
@@ -151,17 +174,19 @@ func (c *session) closeStream() {
 		return
 	}
 	c.sendClosed, c.closeTimer = true, time.AfterFunc(grace, func() { c.cancel(errRequestEnded) })
-	_ = c.stream.CloseSend() // one that has ended needs no word
+	_ = c.stream.CloseSend() // fails only if the stream has ended
 }
 
-// done tells whether nobody asks the service any more.
+// isStopped reports whether the session has stopped sending messages to the
+// processor.
 func (c *session) isStopped() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.stopped
 }
 
-// send tells the service something. What goes wrong also shows to whoever waits for its answer.
+// send sends q to the processor, and opens the stream if necessary. A failure
+// of the stream is also reported to the goroutine that waits for the response.
 func (c *session) send(q *procRequest) error {
 	if c.httpService != nil {
 		return c.sendOverHTTP(q)
@@ -200,7 +225,8 @@ func (c *session) openStream(q *procRequest) (*rpc.Stream, error) {
 	})
 }
 
-// listen takes what the service says until its stream ends.
+// receiveLoop receives and queues the processor's responses until the stream s
+// ends.
 func (c *session) receiveLoop(s *rpc.Stream) {
 	receiving := 0
 	limit := rpc.BodyLimit{Bytes: c.maxMessageBytes, Reserve: func(n int) bool {
@@ -221,11 +247,13 @@ func (c *session) receiveLoop(s *rpc.Stream) {
 			continue
 		}
 		if isLimitError(err) {
-			c.cancel(err) // The stream is still open, so a send may be blocked.
+			// The stream is still open, so a send may be blocked.
+			c.cancel(err)
 		}
 		c.sendMu.Lock()
 		s.Close()
-		if q := c.retryRequest; q != nil && rpc.IsUnprocessed(err) && !c.sendClosed { // the service was ending the connection
+		// The processor was closing the connection.
+		if q := c.retryRequest; q != nil && rpc.IsUnprocessed(err) && !c.sendClosed {
 			c.retryRequest = nil
 			if s, err = c.openStream(q); err == nil {
 				c.stream = s
@@ -233,7 +261,9 @@ func (c *session) receiveLoop(s *rpc.Stream) {
 				continue
 			}
 		}
-		if c.sendClosed = true; c.closeTimer != nil { // the timer would keep the conversation, and so a second's worth of requests
+		// The timer would keep the session in memory, and with it one second's
+		// worth of requests.
+		if c.sendClosed = true; c.closeTimer != nil {
 			c.closeTimer.Stop()
 			c.cancel(errRequestEnded)
 		}
@@ -243,7 +273,8 @@ func (c *session) receiveLoop(s *rpc.Stream) {
 	}
 }
 
-// end notes that the service says no more.
+// recordStreamEnd records that the processor's stream has ended with err, and
+// wakes all waiters.
 func (c *session) recordStreamEnd(err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -266,7 +297,8 @@ func queuedSize(a *procResponse) int {
 	return proto.Size(a) + overhead
 }
 
-// hear notes what the service says, for whoever waits for it.
+// enqueueResponse queues the processor's response a for the goroutine that
+// waits for it. It blocks while the queue is over its size limit.
 func (c *session) enqueueResponse(a *procResponse) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -288,7 +320,8 @@ func (c *session) enqueueResponse(a *procResponse) {
 		*servicev3.ProcessingResponse_ResponseTrailers:
 		s = dirResponse
 	}
-	if !c.messageSent[s] || a.GetResponse() == nil && c.waiters[s] == nil { // whoever waits finds that it makes no sense
+	// The waiter will reject it as spurious.
+	if !c.messageSent[s] || a.GetResponse() == nil && c.waiters[s] == nil {
 		s = 1 - s
 	}
 	if c.ignored[s] {
@@ -303,13 +336,15 @@ func (c *session) enqueueResponse(a *procResponse) {
 	c.responses[s] = append(c.responses[s], a)
 	c.queuedBytes += size
 	c.stateChanged.Broadcast()
-	// The other message waits for the same stream, and must not wait for ever.
+	// Do not block if the other direction is waiting, because it needs
+	// responses from the same stream.
 	for c.queuedBytes > maxQueuedBytes && c.waiters[1-s] == nil && !c.stopped && !c.ignored[s] {
 		c.stateChanged.Wait()
 	}
 }
 
-// extend gives the service more time, as it has asked.
+// extendTimeout handles override_message_timeout by resetting the timeout of a
+// pending wait to d.
 func (c *session) extendTimeout(d time.Duration) {
 	for _, w := range c.waiters {
 		if w != nil && w.timer != nil && !w.extended && d >= time.Millisecond && d <= c.f.maxTimeout {
@@ -322,22 +357,24 @@ func (c *session) extendTimeout(d time.Duration) {
 	c.f.incCounter("override_message_timeout_ignored")
 }
 
-// errLate: the service has taken too long.
+// errMessageTimeout is returned if the processor does not respond within
+// message_timeout.
 var errMessageTimeout = errors.New("message_timeout exceeded")
 
-// final is an answer for the client in the place of one for us.
+// An immediateResponseError reports that the processor sent an immediate
+// response for the client instead of the expected response.
 type immediateResponseError struct{ *servicev3.ImmediateResponse }
 
 func (immediateResponseError) Error() string { return "external processor sent an immediate response" }
 
-// next waits for the processor's next response about a message. A limit of 0
-// means no timeout.
+// nextResponse waits for the processor's next response about the message in
+// direction s. A limit of 0 means no timeout.
 func (c *session) nextResponse(s direction, limit time.Duration) (*procResponse, error) {
 	return c.await(s, c.startWait(s, limit, false))
 }
 
-// exchange sends q and returns the wait for the response. The timeout includes
-// the time for sending, which blocks if the processor stops reading.
+// sendWithTimeout sends q and returns the waiter for its response. The timeout
+// includes the time for sending, which blocks if the processor stops reading.
 func (c *session) sendWithTimeout(s direction, q *procRequest) (*responseWaiter, error) {
 	w := c.startWait(s, c.messageTimeout(s), true)
 	err := c.send(q)
@@ -351,7 +388,8 @@ func (c *session) sendWithTimeout(s direction, q *procRequest) (*responseWaiter,
 	return nil, cmp.Or(context.Cause(c.ctx), c.err, err)
 }
 
-// startWait starts the timeout for a response. The caller must call await.
+// startWait starts the timeout for a response and returns its waiter. The
+// caller must call await.
 func (c *session) startWait(s direction, limit time.Duration, sending bool) *responseWaiter {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -367,7 +405,7 @@ func (c *session) startWait(s direction, limit time.Duration, sending bool) *res
 		})
 	}
 	c.waiters[s] = w
-	c.stateChanged.Broadcast() // hear may have to continue.
+	c.stateChanged.Broadcast() // enqueueResponse may have to continue
 	return w
 }
 
@@ -379,7 +417,8 @@ func (c *session) endWait(s direction, w *responseWaiter) {
 	c.waiters[s] = nil
 }
 
-// await returns the response that w waits for. An error ends the conversation.
+// await waits for the response that w is waiting for and returns it. After an
+// error, the session cannot be used further.
 func (c *session) await(s direction, w *responseWaiter) (*procResponse, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -413,7 +452,8 @@ func (c *session) await(s direction, w *responseWaiter) (*procResponse, error) {
 	return a, nil
 }
 
-// leave ends all waiting, when the client has gone.
+// cancelForDownstream cancels the stream and wakes all waiters. It is called
+// when the client disconnects or the request times out.
 func (c *session) cancelForDownstream() {
 	c.cancel(callout.ErrAborted)
 	c.mu.Lock()
@@ -421,7 +461,9 @@ func (c *session) cancelForDownstream() {
 	c.stateChanged.Broadcast()
 }
 
-// Errors of a service that does not keep to the rules: spurious says something that it was not asked, wrong wants something that cannot be.
+// These errors report protocol violations by the processor. A
+// spuriousMessageError is a response that was not expected. An
+// invalidMutationError is a mutation that cannot be applied.
 type (
 	spuriousMessageError string
 	invalidMutationError string
@@ -430,8 +472,9 @@ type (
 func (e spuriousMessageError) Error() string { return "spurious message: " + string(e) }
 func (e invalidMutationError) Error() string { return string(e) }
 
-// settle says what becomes of the message after an error: an answer for the client, or none, and then it goes on without the service. given: the service has
-// some of the body that nobody else has.
+// replyForError returns the local reply for the error err, or nil if the
+// message continues without the processor. bodyLost is true if only the
+// processor has a part of the body, so that the message cannot continue.
 func (c *session) replyForError(err error, bodyLost bool) *filter.Reply {
 	if immediate, ok := errors.AsType[immediateResponseError](err); ok {
 		c.f.incCounter("immediate_responses_sent")
@@ -439,14 +482,16 @@ func (c *session) replyForError(err error, bodyLost bool) *filter.Reply {
 	}
 	wasStopped := c.stop()
 	if err != io.EOF && !errors.Is(err, errRequestEnded) {
-		c.cancel(errRequestEnded) // This ends a send to a processor that has stopped reading.
+		// This ends a send to a processor that has stopped reading.
+		c.cancel(errRequestEnded)
 	}
 	if isLimitError(err) {
-		// Envoy would have applied the response, so failure_mode_allow must not.
+		// Envoy would have applied the response, so failure_mode_allow must
+		// not.
 		return new(callout.NoMemoryReply("the response of the external processor " + c.clusterName() +
 			" exceeds a limit: " + err.Error()))
 	}
-	if (err == io.EOF || wasStopped) && !bodyLost { // it has seen enough
+	if (err == io.EOF || wasStopped) && !bodyLost { // the processor has seen enough
 		return nil
 	}
 	_, isInvalid := errors.AsType[invalidMutationError](err)
@@ -485,12 +530,13 @@ func (c *session) replyForError(err error, bodyLost bool) *filter.Reply {
 	return r
 }
 
-// isLimit reports whether err was caused by one of the proxy's own limits.
+// isLimitError reports whether err was caused by one of the proxy's own limits.
 func isLimitError(err error) bool {
 	return errors.Is(err, rpc.ErrNoMemory) || errors.Is(err, rpc.ErrResponseTooLarge)
 }
 
-// target is who is asked, for people.
+// clusterName returns the name of the processor's cluster, for logs and error
+// messages.
 func (c *session) clusterName() string {
 	if c.httpService != nil {
 		return c.httpService.Cluster
@@ -498,7 +544,7 @@ func (c *session) clusterName() string {
 	return c.service.Cluster
 }
 
-// immediate is the answer that the service gives the client.
+// immediateReply converts the processor's immediate response to a local reply.
 func (c *session) immediateReply(r *servicev3.ImmediateResponse) *filter.Reply {
 	out := &filter.Reply{
 		Status: int(r.GetStatus().GetCode()), Body: string(r.GetBody()), Details: sanitizeDetails(r.GetDetails()),

@@ -13,52 +13,58 @@ import (
 	extprocv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_proc/v3"
 )
 
-// flow is a streamed body on its way: feed reads it and shows it to the service, and whoever sends the message on reads what the service makes of it.
+// A streamedBody streams a body through the external processor. sendLoop reads
+// the original body and sends it to the processor, and Read yields the
+// processed body.
 //
-// In the mode STREAMED the service says of each piece what becomes of it, and the pieces wait for that. In FULL_DUPLEX_STREAMED it has the pieces, and
-// gives others. In the mode NONE the pieces pass, and only the trailers are shown.
+// In the mode STREAMED, each chunk waits for the processor's response about it.
+// In FULL_DUPLEX_STREAMED, the processor consumes the chunks and returns new
+// ones at its own pace. In NONE, the chunks pass unchanged and only the
+// trailers are sent.
 type streamedBody struct {
 	session   *session
 	direction direction
 	messageMode
 	source  filter.BodySource
-	memory  *filter.Reservation // for pieces
-	sending atomic.Bool         // feed is sending a piece to the processor
+	memory  *filter.Reservation // reserves chunks
+	sending atomic.Bool         // sendLoop is sending a chunk
 
-	// These are guarded by conversation.mu.
-	chunks          []bodyChunk    // that have come, and have not been sent on
-	queuedBytes     int            // of them
-	heldByProcessor bool           // the service has some of the body, and nobody else has
-	sourceEnded     bool           // all has come
-	sourceTrailers  *header.Fields // its trailers
-	sourceErr       error          // of from
+	// The following fields are guarded by session.mu.
+	chunks          []bodyChunk // read but not yet forwarded
+	queuedBytes     int         // total size of chunks
+	heldByProcessor bool        // only the processor has part of the body
+	sourceEnded     bool        // source has returned io.EOF
+	sourceTrailers  *header.Fields
+	sourceErr       error
 	closed          bool
 	// bypassed is written before the first Read, so the reader needs no lock.
 	bypassed bool
 
-	// These are the reader's.
+	// The following fields belong to the goroutine that calls Read.
 	started  bool
 	unread   []byte
 	done     bool
 	trailer  *header.Fields
-	replaced bool // the service has given the whole message at once
+	replaced bool // the processor replaced the whole message
 }
 
 type bodyChunk struct {
 	bytes      []byte
-	sent       bool // the service says what becomes of it
+	sent       bool // sent to the processor for a response
 	receivedAt time.Time
 }
 
-// maxPieces is how much of a body may wait for the service's word.
+// maxQueuedChunkBytes limits the bytes of a body that may wait for the
+// processor's responses.
 const maxQueuedChunkBytes = 256 << 10
 
-// flow takes the body of the current message, which must have one.
+// newStreamedBody detaches the body of the current message, which must have
+// one, and starts streaming it to the processor.
 func (c *session) newStreamedBody(s direction) *streamedBody {
 	f := &streamedBody{session: c, direction: s, messageMode: c.mode[s], source: c.x.TakeBody(), memory: c.x.Reserve()}
-	c.x.OnEnd(f.Close) // A local response may take the place of the message.
+	c.x.OnEnd(f.Close) // a local reply may replace the message
 	// The data of an upgraded connection cannot be read before the upstream has
-	// accepted the upgrade, so the first Read starts it.
+	// accepted the upgrade, so the first Read starts sendLoop in that case.
 	if s == dirResponse || c.x.Request.Upgrade == "" {
 		f.start()
 	}
@@ -70,8 +76,9 @@ func (f *streamedBody) start() {
 	go f.sendLoop()
 }
 
-// bypass stops sending the body to the processor, and lets it pass unchanged. It
-// reports whether a part of the body is lost because only the processor has it.
+// bypass stops sending the body to the processor, and lets the rest pass
+// unchanged. It reports whether a part of the body is lost because only the
+// processor has it.
 func (f *streamedBody) bypass() (lost bool) {
 	c := f.session
 	c.mu.Lock()
@@ -82,7 +89,8 @@ func (f *streamedBody) bypass() (lost bool) {
 		c.memory.Grow(-queuedSize(a))
 	}
 	c.responses[f.direction] = nil
-	// No response is awaited any more, so nothing else would end a blocked send.
+	// No response is awaited any more, so nothing else would end a blocked
+	// send.
 	time.AfterFunc(c.f.timeout, func() {
 		if f.sending.Load() {
 			c.cancel(errMessageTimeout)
@@ -92,22 +100,24 @@ func (f *streamedBody) bypass() (lost bool) {
 	return f.heldByProcessor
 }
 
-// lost tells whether a part of the body is lost if the service says no more.
+// isHeldByProcessor reports whether only the processor has a part of the body,
+// which would be lost if the processor stopped responding.
 func (f *streamedBody) isHeldByProcessor() bool {
 	f.session.mu.Lock()
 	defer f.session.mu.Unlock()
 	return f.heldByProcessor
 }
 
-// replace makes b the body, whatever comes.
+// replace makes b the whole body, regardless of the original body.
 func (f *streamedBody) replace(b []byte) { f.unread, f.done, f.replaced = b, true, true }
 
-// feed shows the service the body as it comes.
+// sendLoop reads the original body and sends each chunk to the processor as it
+// arrives.
 func (f *streamedBody) sendLoop() {
 	buf := make([]byte, 32<<10)
 	for {
 		n, err := 0, error(nil)
-		for n < len(buf) && err == nil { // with what is there already, the end perhaps
+		for n < len(buf) && err == nil { // include buffered bytes and the end
 			var m int
 			m, err = f.source.Read(buf[n:])
 			n += m
@@ -124,7 +134,9 @@ func (f *streamedBody) sendLoop() {
 	}
 }
 
-// show shows a piece, and with io.EOF the end. false: there is nothing more to show.
+// sendChunk queues the chunk b and sends it to the processor, as the mode
+// requires. err is the error of the read that returned b; io.EOF marks the end
+// of the body. It returns false if no more chunks should be read.
 func (f *streamedBody) sendChunk(b []byte, err error) (more bool) {
 	c := f.session
 	var tail *header.Fields
@@ -155,7 +167,8 @@ func (f *streamedBody) sendChunk(b []byte, err error) (more bool) {
 	f.sourceTrailers, f.sourceEnded = tail, err == io.EOF
 	if err != nil && err != io.EOF {
 		f.sourceErr = err
-		c.abandoned[f.direction] = c.abandoned[f.direction] || f.isDuplex() // The reader waits for the processor without a timeout.
+		// The reader waits for the processor without a timeout.
+		c.abandoned[f.direction] = c.abandoned[f.direction] || f.isDuplex()
 	}
 	stopped := c.stopped || f.bypassed
 	f.sending.Store(sends)
@@ -163,15 +176,15 @@ func (f *streamedBody) sendChunk(b []byte, err error) (more bool) {
 	c.stateChanged.Broadcast()
 	c.mu.Unlock()
 	if sends {
-		_ = c.send(c.bodyRequest(f.direction, bytes.Clone(b), last)) // it shows where the answer is waited for
+		_ = c.send(c.bodyRequest(f.direction, bytes.Clone(b), last)) // the waiter reports the error
 	}
 	if tail != nil && f.trailers && !stopped {
-		_ = c.send(c.trailersRequest(f.direction, tail)) // as above
+		_ = c.send(c.trailersRequest(f.direction, tail)) // the waiter reports the error
 	}
 	return err == nil
 }
 
-// Read implements [filter.Source].
+// Read implements [filter.BodySource].
 func (f *streamedBody) Read(p []byte) (int, error) {
 	if !f.started {
 		f.start()
@@ -189,7 +202,7 @@ func (f *streamedBody) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// next waits for the next piece that goes on.
+// nextChunk waits for the next chunk to forward and stores it in f.unread.
 func (f *streamedBody) nextChunk() error {
 	if f.isDuplex() && !f.bypassed && (f.isHeldByProcessor() || !f.session.isStopped()) {
 		return f.nextDuplexChunk()
@@ -231,7 +244,8 @@ func (f *streamedBody) nextChunk() error {
 	return nil
 }
 
-// obey waits for what the service says of a piece, and returns what goes on in its place.
+// processedChunk waits for the processor's response about the chunk p, and
+// returns the bytes to forward instead of p.
 func (f *streamedBody) processedChunk(p bodyChunk) ([]byte, error) {
 	a, err := f.session.nextResponse(f.direction, max(f.session.f.timeout-time.Since(p.receivedAt), time.Nanosecond))
 	if err != nil {
@@ -248,7 +262,8 @@ func (f *streamedBody) processedChunk(p bodyChunk) ([]byte, error) {
 	return out, nil
 }
 
-// end waits for what the service says of the trailers.
+// finishTrailers ends the body. If the trailers were sent to the processor, it
+// waits for the response and applies it.
 func (f *streamedBody) finishTrailers() error {
 	f.done, f.trailer = true, f.sourceTrailers
 	if f.sourceTrailers == nil || !f.trailers || f.bypassed || f.session.isStopped() {
@@ -264,7 +279,8 @@ func (f *streamedBody) finishTrailers() error {
 	return nil
 }
 
-// nextGiven waits for the next piece that the service gives.
+// nextDuplexChunk waits for the next chunk or the trailers that the processor
+// returns in FULL_DUPLEX_STREAMED mode.
 func (f *streamedBody) nextDuplexChunk() error {
 	a, err := f.session.nextResponse(f.direction, 0)
 	if err != nil {
@@ -309,7 +325,8 @@ func (f *streamedBody) nextDuplexChunk() error {
 	return nil
 }
 
-// fail says what becomes of the body after an error; nil: the rest passes as it comes.
+// handleError returns the local reply that aborts the body after err. It
+// returns nil if the rest of the body passes without the processor.
 func (f *streamedBody) handleError(err error) error {
 	if r := f.session.replyForError(err, f.isHeldByProcessor()); r != nil {
 		return r
@@ -317,21 +334,21 @@ func (f *streamedBody) handleError(err error) error {
 	return nil
 }
 
-// Buffered implements [filter.Source].
+// Buffered implements [filter.BodySource].
 func (f *streamedBody) Buffered() (n int, complete bool) {
 	return len(f.unread), f.done && f.trailer == nil
 }
 
-// Trailer implements [filter.Source].
+// Trailer implements [filter.BodySource].
 func (f *streamedBody) Trailer() *header.Fields { return f.trailer }
 
-// Close implements [filter.Source].
+// Close implements [filter.BodySource].
 func (f *streamedBody) Close() {
 	c := f.session
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	f.closed = true
-	if w := c.waiters[f.direction]; w != nil { // the reader is the only one who may wait for this message now
+	if w := c.waiters[f.direction]; w != nil { // only the reader can be waiting now
 		c.abandoned[f.direction] = true
 	}
 	c.stateChanged.Broadcast()

@@ -1,21 +1,30 @@
-// Package fault delays and aborts requests, on purpose.
+// Package fault implements Envoy's fault injection filter.
 //
-// What it does: holds a share of the requests back for a while, then answers a share of them itself. Both are drawn for each
-// request, independently.
+// The filter delays a percentage of requests, and then aborts a percentage of
+// requests with a local reply. The two decisions are made independently for
+// each request.
 //
-// Configured by: envoy.extensions.filters.http.fault.v3.HTTPFault at the filter, and the same message at a route in its place:
-// delay (fixed_delay, header_delay), abort (http_status, grpc_status, header_abort, response_body), their percentage,
-// downstream_nodes, max_active_faults, filter_metadata. The request headers x-envoy-fault-delay-request (milliseconds),
-// x-envoy-fault-abort-request, x-envoy-fault-abort-grpc-request and the …-percentage of both count only with header_delay and
-// header_abort, and can make a percentage smaller, never larger.
+// The filter is configured by envoy.extensions.filters.http.fault.v3.HTTPFault,
+// and a route can replace that configuration. These fields are supported:
+//   - delay, with fixed_delay, header_delay and percentage
+//   - abort, with http_status, grpc_status, header_abort, response_body and
+//     percentage
+//   - downstream_nodes, max_active_faults and filter_metadata
 //
-// Refuses: headers and upstream_cluster, without which more requests would be hit than was asked for. Notes:
-// response_rate_limit, and the runtime keys, since there is no runtime.
+// The request headers x-envoy-fault-delay-request (in milliseconds),
+// x-envoy-fault-abort-request and x-envoy-fault-abort-grpc-request apply only
+// with header_delay or header_abort. So do the corresponding -percentage
+// headers, which can lower the configured percentage but never raise it.
 //
-// Writes: response flags DI and FI; for an abort body "fault filter abort" and details fault_filter_abort; filter_metadata under
-// the filter's name; counters http.fault.delays_injected, aborts_injected, faults_overflow, and gauge active_faults.
+// The proxy fails closed on headers and upstream_cluster, because ignoring them
+// would inject faults into more requests than intended. It reports and ignores
+// response_rate_limit and the runtime keys.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// The filter sets the response flags DI and FI, and writes filter_metadata to
+// the dynamic metadata under the filter's name. An aborted request gets the
+// body "fault filter abort" and the details fault_filter_abort. The metrics are
+// the counters http.fault.delays_injected, aborts_injected and faults_overflow,
+// and the gauge active_faults.
 package fault
 
 import (
@@ -38,7 +47,8 @@ import (
 	faultv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/fault/v3"
 )
 
-// HTTP returns the compiler. Counters go to stats.
+// HTTP returns the filter's compiler. The filter registers its metrics in
+// stats.
 func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] { return newCompiler(stats, rand.Uint64N) }
 
 func newCompiler(stats *metrics.Stats, randN func(n uint64) uint64) filter.Compiler[filter.HTTP] {
@@ -57,13 +67,15 @@ func newCompiler(stats *metrics.Stats, randN func(n uint64) uint64) filter.Compi
 	return filter.WithPerRoute(out, compile)
 }
 
-// settings are one configuration.
+// settings is a compiled HTTPFault message.
 type settings struct {
 	filter.NoteList
-	delay           *delayFault // nil: none
-	abort           *abortFault
-	downstreamNodes []string // x-envoy-downstream-service-node must be one of these, unless there are none
-	maxActive       int64    // -1: no limit, which is Envoy's default
+	delay *delayFault // nil if no delay is configured
+	abort *abortFault
+	// downstreamNodes, if not empty, restricts faults to requests whose
+	// x-envoy-downstream-service-node header is in the list.
+	downstreamNodes []string
+	maxActive       int64 // -1 for no limit, Envoy's default
 	metadata        *structpb.Struct
 }
 
@@ -74,7 +86,7 @@ type delayFault struct {
 }
 
 type abortFault struct {
-	status     int // HTTP; 0: see grpc
+	status     int // HTTP status, or 0 if grpcStatus is used
 	grpcStatus telemetry.GRPCStatus
 	byHeader   bool
 	body       string
@@ -118,19 +130,23 @@ func compile(c *faultv3.HTTPFault) (*settings, error) {
 	return s, nil
 }
 
-// newAbort reads one that has exactly one kind of error: the rules of its message see to that.
+// newAbortFault compiles c. Protobuf validation has already ensured that c has
+// exactly one error type.
 func newAbortFault(c *faultv3.FaultAbort) *abortFault {
 	a := &abortFault{
 		status: int(c.GetHttpStatus()), byHeader: c.GetHeaderAbort() != nil,
 		body: cmp.Or(c.GetResponseBody(), "fault filter abort"), fraction: callout.NewFraction(c.GetPercentage()),
 	}
-	if kind, ok := c.GetErrorType().(*faultv3.FaultAbort_GrpcStatus); ok { // its 0 is a status, too
+	// 0 is a valid gRPC status.
+	if kind, ok := c.GetErrorType().(*faultv3.FaultAbort_GrpcStatus); ok {
 		a.grpcStatus = telemetry.GRPC(kind.GrpcStatus)
 	}
 	return a
 }
 
-// hits draws. A header may make the share smaller.
+// shouldInject randomly decides whether to inject a fault, with probability s.
+// If header is not empty, the request header of that name can lower the
+// probability.
 func shouldInject(s callout.Fraction, x *filter.Exchange, header string, randN func(uint64) uint64) bool {
 	if header != "" {
 		if v, ok := parseUintHeader(x, header, 32); ok {
@@ -140,7 +156,9 @@ func shouldInject(s callout.Fraction, x *filter.Exchange, header string, randN f
 	return s.SampleWith(randN)
 }
 
-// number reads the first value of a request header as a number.
+// parseUintHeader parses the first value of a request header as an unsigned
+// integer of the given bit size. It returns false if the header is missing or
+// invalid.
 func parseUintHeader(x *filter.Exchange, header string, bits int) (uint64, bool) {
 	v, ok := x.Request.Get(header)
 	if !ok {
@@ -150,7 +168,8 @@ func parseUintHeader(x *filter.Exchange, header string, bits int) (uint64, bool)
 	return n, err == nil
 }
 
-// duration is how long to hold a request back; 0: not at all.
+// delayFor returns the delay to inject into the request x, or 0 for no delay. d
+// may be nil.
 func (d *delayFault) delayFor(x *filter.Exchange, randN func(uint64) uint64) time.Duration {
 	switch {
 	case d == nil:
@@ -159,16 +178,17 @@ func (d *delayFault) delayFor(x *filter.Exchange, randN func(uint64) uint64) tim
 		if !shouldInject(d.fraction, x, "", randN) {
 			return 0
 		}
-		return d.fixed.Truncate(time.Millisecond) // Envoy counts milliseconds
+		return d.fixed.Truncate(time.Millisecond) // Envoy uses whole milliseconds
 	}
-	ms, ok := parseUintHeader(x, "x-envoy-fault-delay-request", 32) // 49 days are enough
+	ms, ok := parseUintHeader(x, "x-envoy-fault-delay-request", 32) // 32 bits allow up to 49 days
 	if !ok || !shouldInject(d.fraction, x, "x-envoy-fault-delay-request-percentage", randN) {
 		return 0
 	}
 	return time.Duration(ms) * time.Millisecond
 }
 
-// reply is the answer to give; ok is false when the request is to go on.
+// replyFor returns the local reply with which to abort the request x. ok is
+// false if the request should continue. a may be nil.
 func (a *abortFault) replyFor(x *filter.Exchange, randN func(uint64) uint64) (r filter.Reply, ok bool) {
 	if a == nil {
 		return r, false
@@ -190,7 +210,7 @@ func (a *abortFault) replyFor(x *filter.Exchange, randN func(uint64) uint64) (r 
 		}
 	}
 	if _, grpc := r.GRPCStatus.Code(); grpc {
-		r.Status = 200 // as in Envoy, whoever asks
+		r.Status = 200 // as in Envoy, even for non-gRPC clients
 	}
 	return r, shouldInject(a.fraction, x, percentage, randN)
 }
@@ -199,18 +219,19 @@ type httpFilter struct {
 	filter.Named
 	*settings
 	randN                     func(n uint64) uint64
-	activeFaults              atomic.Int64 // requests of this filter with a fault, until they are over
+	activeFaults              atomic.Int64 // unfinished requests with a fault
 	delays, aborts, overflows *metrics.Counter
 	activeGauge               *metrics.Gauge
 }
 
-// Request delays, then aborts.
+// Request injects the configured delay and then the configured abort.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	s := filter.PerRouteOr(x, f.Name(), f.settings)
 	if s.delay == nil && s.abort == nil {
 		return filter.Continue
 	}
-	if s.maxActive >= 0 && f.activeFaults.Load() >= s.maxActive { // fuzzy under concurrency, as in Envoy
+	// Approximate under concurrency, as in Envoy.
+	if s.maxActive >= 0 && f.activeFaults.Load() >= s.maxActive {
 		f.overflows.Inc()
 		return filter.Continue
 	}
@@ -222,7 +243,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if d := s.delay.delayFor(x, f.randN); d > 0 {
 		f.recordFault(x, s, telemetry.FlagDelayInjected, f.delays)
 		if !x.Wait(d) {
-			return filter.Continue // nobody is left to answer
+			return filter.Continue // the request was aborted while waiting
 		}
 	}
 	r, ok := s.abort.replyFor(x, f.randN)
@@ -233,7 +254,8 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	return x.Reply(r)
 }
 
-// inject notes a fault. Several of one request count as one that is active.
+// recordFault records an injected fault in the counters, response flags and
+// metadata. Several faults in one request count as one active fault.
 func (f *httpFilter) recordFault(x *filter.Exchange, s *settings, flag telemetry.Flag, count *metrics.Counter) {
 	count.Inc()
 	x.Record.Flags.Set(flag)
@@ -247,7 +269,7 @@ func (f *httpFilter) recordFault(x *filter.Exchange, s *settings, flag telemetry
 	}
 }
 
-// Finish ends the fault.
+// Finish removes the request from the count of active faults.
 func (f *httpFilter) Finish(x *filter.Exchange) {
 	if x.Local(f) != nil {
 		x.SetLocal(f, nil)

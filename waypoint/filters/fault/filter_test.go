@@ -13,7 +13,9 @@ import (
 	faultv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/fault/v3"
 )
 
-// run sends a request through a filter whose routes have the given fault. draws are what chance draws, one after the other.
+// A fixture sends requests through a fault filter with a per-route
+// configuration. The filter's random number generator returns the entries of
+// randomValues in order.
 type fixture struct {
 	f            *httpFilter
 	compiler     filter.Compiler[filter.HTTP]
@@ -108,7 +110,7 @@ func TestDelayThenAbort(t *testing.T) {
 	}
 	r.expectStats(t, map[string]uint64{"aborts_injected": 1, "delays_injected": 1, "active_faults": 1})
 	r.f.Finish(x)
-	// A client that gave up meanwhile is not answered.
+	// A client that disconnects during the delay gets no abort reply.
 	r.clientGone = true
 	if x, a = r.sendRequest(t, config); a != filter.Continue || x.Record.Flags.String() != "DI" {
 		t.Errorf("%v, flags %v", a, x.Record.Flags)
@@ -129,7 +131,8 @@ func TestPercentages(t *testing.T) {
 			t.Errorf("drawing %v: flags %v, want %s", c.draws, x.Record.Flags, c.flags)
 		}
 	}
-	if x, _ := r.sendRequest(t, `{"abort":{"http_status":503}}`); x.Record.Flags != 0 { // no percentage is none
+	// The percentage defaults to 0.
+	if x, _ := r.sendRequest(t, `{"abort":{"http_status":503}}`); x.Record.Flags != 0 {
 		t.Errorf("flags %v", x.Record.Flags)
 	}
 }
@@ -168,7 +171,7 @@ func TestHeaderControlledFaults(t *testing.T) {
 	if code, _ := x.TakeReply().GRPCStatus.Code(); code != 3 {
 		t.Errorf("grpc-status %d", code)
 	}
-	// A smaller share, but not a larger one.
+	// A header can lower the percentage but cannot raise it.
 	r.randomValues = []uint64{10}
 	if _, a = r.sendRequest(t, config, "x-envoy-fault-abort-request: 429",
 		"x-envoy-fault-abort-request-percentage: 10"); a != filter.Continue {
@@ -184,7 +187,7 @@ func TestHeaderControlledFaults(t *testing.T) {
 			t.Errorf("status %q was accepted", bad)
 		}
 	}
-	// Without header_abort and header_delay nobody asks.
+	// Without header_abort and header_delay, the request headers are ignored.
 	if x, a := r.sendRequest(t, `{"abort":{"http_status":503}}`, "x-envoy-fault-abort-request: 429",
 		"x-envoy-fault-delay-request: 5"); a != filter.Continue || r.slept != 0 {
 		t.Errorf("%v, slept %v, flags %v", a, r.slept, x.Record.Flags)

@@ -14,12 +14,14 @@ import (
 	transcoderv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/grpc_json_transcoder/v3"
 )
 
-// fieldPath leads from a message to a field of it, or of a message in it.
+// A fieldPath is a sequence of fields that leads from a message to one of its
+// fields, possibly through nested messages.
 type fieldPath []protoreflect.FieldDescriptor
 
 func (p fieldPath) last() protoreflect.FieldDescriptor { return p[len(p)-1] }
 
-// enter returns the message at the path's end, and makes those on the way.
+// mutableMessage returns the message at the end of the path in m. It creates
+// any missing messages along the path.
 func (p fieldPath) mutableMessage(m protoreflect.Message) protoreflect.Message {
 	for _, f := range p {
 		m = m.Mutable(f).Message()
@@ -27,12 +29,13 @@ func (p fieldPath) mutableMessage(m protoreflect.Message) protoreflect.Message {
 	return m
 }
 
-// isMessage tells whether a field is a single message.
+// isSingularMessage reports whether f is a message field that is not repeated.
 func isSingularMessage(f protoreflect.FieldDescriptor) bool {
 	return f.Message() != nil && f.Cardinality() != protoreflect.Repeated
 }
 
-// named finds a field by either of its names; nil: there is none.
+// fieldByName returns the field of d with the given protobuf name or JSON name,
+// or nil if there is none.
 func fieldByName(d protoreflect.MessageDescriptor, name string) protoreflect.FieldDescriptor {
 	if f := d.Fields().ByName(protoreflect.Name(name)); f != nil {
 		return f
@@ -40,7 +43,8 @@ func fieldByName(d protoreflect.MessageDescriptor, name string) protoreflect.Fie
 	return d.Fields().ByJSONName(name)
 }
 
-// findField reads names with dots between them.
+// parseFieldPath resolves a dot-separated list of field names in the message
+// type d.
 func parseFieldPath(d protoreflect.MessageDescriptor, names string) (path fieldPath, _ error) {
 	for name := range strings.SplitSeq(names, ".") {
 		if len(path) > 0 {
@@ -52,21 +56,24 @@ func parseFieldPath(d protoreflect.MessageDescriptor, names string) (path fieldP
 		f := fieldByName(d, name)
 		if f == nil {
 			return nil, fmt.Errorf("Could not find field %q in the type %q.", name,
-				d.FullName()) //nolint:staticcheck // the client gets it, as from Envoy
+				d.FullName()) //nolint:staticcheck // Envoy's wording, sent to the client
 		}
 		path = append(path, f)
 	}
 	return path, nil
 }
 
-// binding is a value for a field, of a request's path or its query.
+// A binding is a value from the request's path or query for a field of the gRPC
+// request message.
 type binding struct {
 	field    fieldPath
 	value    string
 	fromPath bool
 }
 
-// bindings returns those of the query, and then those of the path. The error names a field that is not there.
+// parseBindings returns the bindings of the query parameters, followed by those
+// of the path variables of rule r. It returns an error that names an unknown
+// field, unless the configuration ignores those.
 func (t *transcoder) parseBindings(r *httpRule, path []string, query string) (all []binding, _ error) {
 	o := t.options
 	lenient := o.GetIgnoreUnknownQueryParameters() || o.GetCaptureUnknownQueryParameters()
@@ -86,7 +93,9 @@ func (t *transcoder) parseBindings(r *httpRule, path []string, query string) (al
 	}
 	for _, v := range r.variables {
 		keep := ""
-		if v.to-v.from > 1 || v.from == r.multiWildcardIndex { // an escaped slash has to be told from those between segments
+		// An escaped slash must remain distinct from the slashes between
+		// segments.
+		if v.to-v.from > 1 || v.from == r.multiWildcardIndex {
 			keep = keptEscapes(o.GetUrlUnescapeSpec())
 		}
 		text := strings.Join(path[r.pathIndex(v.from, len(path)):r.pathIndex(v.to, len(path))], "/")
@@ -99,7 +108,8 @@ func (t *transcoder) parseBindings(r *httpRule, path []string, query string) (al
 	return all, nil
 }
 
-// stayEscaped are the characters that do so in a value of several segments.
+// keptEscapes returns the characters that stay percent-encoded in a path
+// variable that spans several segments.
 func keptEscapes(spec transcoderv3.GrpcJsonTranscoder_UrlUnescapeSpec) string {
 	switch spec {
 	case transcoderv3.GrpcJsonTranscoder_ALL_CHARACTERS:
@@ -107,10 +117,11 @@ func keptEscapes(spec transcoderv3.GrpcJsonTranscoder_UrlUnescapeSpec) string {
 	case transcoderv3.GrpcJsonTranscoder_ALL_CHARACTERS_EXCEPT_SLASH:
 		return "/"
 	}
-	return ":/?#[]@!$&'()*+,;=" // reserved, by RFC 6570
+	return ":/?#[]@!$&'()*+,;=" // reserved in RFC 6570
 }
 
-// unescape undoes percent-encoding, save that of some characters. A percent sign that begins none stays.
+// unescape decodes the percent-encoding in text, except for the characters in
+// keep. A percent sign that does not start a valid escape is left unchanged.
 func unescape(text, keep string) string {
 	var out []byte
 	for i := 0; i < len(text); i++ {
@@ -125,7 +136,9 @@ func unescape(text, keep string) string {
 	return string(out)
 }
 
-// bind puts the bindings into a message that has what the body says. The body counts before the query, and the path before both: it is what policy has seen.
+// applyBindings sets the call's bindings in m, which already holds the fields
+// from the body. The body takes precedence over the query. The path takes
+// precedence over both, because policies have matched on the path.
 func (c *transcodedCall) applyBindings(m protoreflect.Message) error {
 	strict := c.options.GetRequestValidationOptions().GetRejectBindingBodyFieldCollisions()
 	inBody := make([]bool, len(c.bindings))
@@ -149,7 +162,8 @@ func (c *transcodedCall) applyBindings(m protoreflect.Message) error {
 	return nil
 }
 
-// value reads a text as the value of a field of m, or as an element of it.
+// parseFieldValue parses text as the value of the field f of m, or as one
+// element if f is repeated.
 func (c *codec) parseFieldValue(
 	m protoreflect.Message, f protoreflect.FieldDescriptor, text string,
 ) (protoreflect.Value, error) {
@@ -184,7 +198,8 @@ func (c *codec) parseFieldValue(
 		n, err := strconv.ParseFloat(text, 64)
 		return protoreflect.ValueOfFloat64(n), err
 	}
-	// A message that JSON writes as a single value: a time, a mask of fields, a wrapper.
+	// The field is a message that JSON represents as a single value, such as a
+	// Timestamp, a FieldMask or a wrapper.
 	v := m.NewField(f)
 	switch {
 	case f.IsMap():

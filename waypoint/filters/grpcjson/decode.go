@@ -13,22 +13,25 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// A decoder converts a large protobuf message to JSON. It has package protojson
-// print a few occurrences of one field at a time, and joins the results.
+// A decoder converts a large protobuf message to JSON. It uses package
+// protojson to print a few occurrences of one field at a time, and joins the
+// results.
 type decoder struct {
 	codec
 	memory   *filter.Reservation
 	out      []byte
-	reserved int // for out
+	reserved int // bytes reserved for out
 	depth    int
 }
 
 var errMalformed = errors.New("invalid protobuf encoding")
 
-// decodeLarge returns the JSON for a response message.
+// decodeLarge converts the large encoded response message wire to JSON, in
+// parts.
 func (c *transcodedCall) decodeLarge(wire []byte, memory *filter.Reservation) (text []byte, err error) {
 	p := &decoder{codec: c.codec, memory: memory}
-	p.marshalOptions.AllowPartial = true // A part lacks the required fields of the others.
+	// A part lacks the required fields of the others.
+	p.marshalOptions.AllowPartial = true
 	d := c.method.Output()
 	for _, f := range c.responseBodyField {
 		if wire, err = p.mergedContent(wire, f.Number()); err != nil {
@@ -39,7 +42,8 @@ func (c *transcodedCall) decodeLarge(wire []byte, memory *filter.Reservation) (t
 	if err := p.writeMessage(d, wire); err != nil {
 		return nil, err
 	}
-	// Each angle bracket grows by five bytes, and indenting can triple the size.
+	// Each angle bracket grows by five bytes, and indenting can triple the
+	// size.
 	cost := 2*len(p.out) + 10*(bytes.Count(p.out, []byte("<"))+bytes.Count(p.out, []byte(">")))
 	if c.addWhitespace {
 		cost += 4 * len(p.out)
@@ -51,7 +55,7 @@ func (c *transcodedCall) decodeLarge(wire []byte, memory *filter.Reservation) (t
 	return text, err
 }
 
-// emit appends to the output.
+// emit appends parts to the output and reserves memory for it.
 func (p *decoder) emit(parts ...[]byte) error {
 	for _, part := range parts {
 		p.out = append(p.out, part...)
@@ -63,15 +67,17 @@ func (p *decoder) emit(parts ...[]byte) error {
 	return nil
 }
 
-// separate writes a comma unless the current object or array is still empty.
+// writeSeparator writes a comma unless the current object or array is still
+// empty.
 func (p *decoder) writeSeparator() {
 	if last := p.out[len(p.out)-1]; last != '{' && last != '[' {
 		p.out = append(p.out, ',')
 	}
 }
 
-// merged returns the content of a singular message field. If the field occurs
-// several times, the contents are concatenated.
+// mergedContent returns the content of the singular message field with the
+// given number in wire. If the field occurs several times, the contents are
+// concatenated.
 func (p *decoder) mergedContent(wire []byte, number protowire.Number) (content []byte, _ error) {
 	for f := range wireFields(wire) {
 		switch {
@@ -88,8 +94,8 @@ func (p *decoder) mergedContent(wire []byte, number protowire.Number) (content [
 	return content, nil
 }
 
-// convert returns the JSON for a message of type d. costPerByte estimates the
-// memory for that.
+// convert converts the encoded message wire of type d to JSON in one step. It
+// temporarily reserves costPerByte bytes of memory for each byte of input.
 func (p *decoder) convert(d protoreflect.MessageDescriptor, wire []byte, costPerByte int) (text []byte, _ error) {
 	err := withMemory(p.memory, costPerByte*len(wire), func() (err error) {
 		m := dynamicpb.NewMessage(d)
@@ -101,16 +107,18 @@ func (p *decoder) convert(d protoreflect.MessageDescriptor, wire []byte, costPer
 	return text, err
 }
 
-// convertField returns the JSON value of f, given some of its occurrences. It
-// returns nil if the field is omitted.
+// convertField returns the JSON value of f, given some of its occurrences in
+// wire. It returns nil if the field is omitted from JSON.
 func (p *decoder) convertField(f protoreflect.FieldDescriptor, wire []byte) ([]byte, error) {
 	cost := structureCostPerByte
 	if f.Message() == nil && len(wire) > 2*p.partSize {
-		cost = scalarCostPerByte // It is a long string, because lists come in small batches.
+		// It is a long string, because lists come in small batches.
+		cost = scalarCostPerByte
 	}
 	d := f.ContainingMessage()
 	text, err := p.convert(d, wire, cost)
-	if err != nil || d.FullName() == structType || d.FullName() == listType { // These print as their only field.
+	// These print as their only field.
+	if err != nil || d.FullName() == structType || d.FullName() == listType {
 		return text, err
 	}
 	for member := range jsonElements(text) {
@@ -128,13 +136,14 @@ func (p *decoder) jsonName(f protoreflect.FieldDescriptor) string {
 	return f.JSONName()
 }
 
-// message writes a message of type d.
+// writeMessage writes the encoded message wire of type d as JSON.
 func (p *decoder) writeMessage(d protoreflect.MessageDescriptor, wire []byte) error {
 	if p.depth++; p.depth > 3*maxDepth {
 		return errTooDeep
 	}
 	defer func() { p.depth-- }()
-	// present holds the fields that occur. Of a oneof, only the last one counts.
+	// present holds the fields that occur. For a oneof, only the last field is
+	// kept.
 	present, size := map[protoreflect.FullName]protoreflect.FieldDescriptor{}, 0
 	for w := range wireFields(wire) {
 		size += len(w.encoded)
@@ -166,7 +175,8 @@ func (p *decoder) writeMessage(d protoreflect.MessageDescriptor, wire []byte) er
 	return p.emit(text)
 }
 
-// slot returns the name of f, or of the oneof that it shares with other fields.
+// fieldOrOneofName returns the full name of the oneof that contains f, or of f
+// itself if it is not in a oneof.
 func fieldOrOneofName(f protoreflect.FieldDescriptor) protoreflect.FullName {
 	if oneof := f.ContainingOneof(); oneof != nil {
 		return oneof.FullName()
@@ -174,7 +184,7 @@ func fieldOrOneofName(f protoreflect.FieldDescriptor) protoreflect.FullName {
 	return f.FullName()
 }
 
-// object writes the fields of a large message one by one.
+// writeObject writes a large message as a JSON object, one field at a time.
 func (p *decoder) writeObject(
 	d protoreflect.MessageDescriptor, wire []byte, present map[protoreflect.FullName]protoreflect.FieldDescriptor,
 ) error {
@@ -208,7 +218,8 @@ func (p *decoder) writeObject(
 	return p.emit([]byte("}"))
 }
 
-// singular writes the value that f has in wire, or nothing if it is omitted.
+// writeSingular writes the value of the singular field f in wire, or nothing if
+// the field is omitted from JSON.
 func (p *decoder) writeSingular(f protoreflect.FieldDescriptor, wire []byte) error {
 	var last wireField
 	for w := range wireFields(wire) {
@@ -230,7 +241,7 @@ func (p *decoder) writeSingular(f protoreflect.FieldDescriptor, wire []byte) err
 	return p.emit(value)
 }
 
-// repeated writes a list or map, several items at a time.
+// writeRepeated writes the list or map field f, several items at a time.
 func (p *decoder) writeRepeated(f protoreflect.FieldDescriptor, wire []byte) error {
 	brackets := []byte("[]")
 	if f.IsMap() {
@@ -283,7 +294,8 @@ func (p *decoder) writeRepeated(f protoreflect.FieldDescriptor, wire []byte) err
 	return p.emit(brackets[1:])
 }
 
-// packedPrefix returns the length of about size bytes of whole packed numbers.
+// packedPrefixLen returns the length of a prefix of packed that is about size
+// bytes long and ends between two numbers.
 func packedPrefixLen(kind protoreflect.Kind, packed []byte, size int) int {
 	const widest = 8
 	n := min((size/widest+1)*widest, len(packed))
@@ -298,10 +310,11 @@ func packedPrefixLen(kind protoreflect.Kind, packed []byte, size int) int {
 	return n
 }
 
-// entry writes a large entry of the map f.
+// writeMapEntry writes a large entry of the map field f.
 func (p *decoder) writeMapEntry(f protoreflect.FieldDescriptor, wire []byte) error {
-	// A map's keys print differently from fields, so convert a map of only the
-	// key. The value has to be valid by itself, and an empty Value is not.
+	// Map keys are printed differently from fields, so convert a map that has
+	// only the key. Its value must be valid by itself, which an empty Value is
+	// not.
 	var small []byte
 	for w := range wireFields(wire) {
 		if w.number == f.MapKey().Number() {

@@ -23,20 +23,21 @@ import (
 )
 
 // An encoder converts a large JSON value to protobuf. It splits the value into
-// small parts, converts each with [codec.parse], and concatenates the results,
-// which protobuf defines as merging them.
+// small parts, converts each with [codec.parseJSON], and concatenates the
+// results, which protobuf defines as merging them.
 type encoder struct {
 	codec
 	memory   *filter.Reservation
 	out      []byte
-	reserved int // for out
+	reserved int // bytes reserved for out
 	depth    int
 }
 
 var errTooDeep = errors.New("message is nested too deeply")
 
-// encodeLarge converts a request body. If bind is set, the fields that the path
-// or query also set go to m. All other fields are returned in encoded form.
+// encodeLarge converts a large JSON request body to protobuf, in parts. If bind
+// is true, the fields that the path or the query also sets are stored in m. All
+// other fields are returned in encoded form.
 func (c *transcodedCall) encodeLarge(
 	body []byte, m proto.Message, bind bool, memory *filter.Reservation,
 ) ([]byte, error) {
@@ -49,7 +50,8 @@ func (c *transcodedCall) encodeLarge(
 		return nil, fmt.Errorf("the body is not JSON: %w", json.Unmarshal(body, new(struct{})))
 	}
 	e := &encoder{codec: c.codec, memory: memory}
-	e.unmarshalOptions.AllowPartial = true // A part lacks the required fields of the others.
+	// A part lacks the required fields of the others.
+	e.unmarshalOptions.AllowPartial = true
 	if err := e.encodeAtPath(c.method.Input(), c.requestBodyField, body); err != nil || !bind {
 		return e.out, err
 	}
@@ -68,7 +70,8 @@ func (c *transcodedCall) encodeLarge(
 	})
 }
 
-// extractFields splits an encoded message into the fields at paths and the rest.
+// extractFields splits an encoded message into the fields at paths and the
+// rest.
 func extractFields(wire []byte, paths []fieldPath) (rest, extracted []byte) {
 	rest = make([]byte, 0, len(wire))
 	for f := range wireFields(wire) {
@@ -92,7 +95,8 @@ func extractFields(wire []byte, paths []fieldPath) (rest, extracted []byte) {
 	return rest, extracted
 }
 
-// path encodes text as the field at p in a message of type d.
+// encodeAtPath encodes the JSON value text as the field at path p in a message
+// of type d.
 func (e *encoder) encodeAtPath(d protoreflect.MessageDescriptor, p fieldPath, text []byte) error {
 	switch len(p) {
 	case 0:
@@ -103,7 +107,8 @@ func (e *encoder) encodeAtPath(d protoreflect.MessageDescriptor, p fieldPath, te
 	return e.encodeNested(p[0].Number(), func() error { return e.encodeAtPath(p[0].Message(), p[1:], text) })
 }
 
-// convert encodes a message of type d in one step.
+// convert encodes text as a message of type d in one step. It temporarily
+// reserves cost bytes of memory.
 func (e *encoder) convert(d protoreflect.MessageDescriptor, text []byte, cost int) error {
 	return withMemory(e.memory, cost, func() (err error) {
 		m := dynamicpb.NewMessage(d)
@@ -129,21 +134,25 @@ func (e *encoder) convertField(f protoreflect.FieldDescriptor, value []byte) err
 	if isSingleString(value) {
 		cost = scalarCostPerByte * len(value)
 	}
-	if d.FullName() != structType && d.FullName() != listType { // These are written as their only field.
+	// These are written as their only field.
+	if d.FullName() != structType && d.FullName() != listType {
 		value = slices.Concat([]byte(`{`+strconv.Quote(f.TextName())+`:`), value, []byte(`}`))
 	}
 	return e.convert(d, value, cost)
 }
 
-// isString reports whether value is a string, or an array of a single string.
+// isSingleString reports whether the JSON value is a string, or an array that
+// contains exactly one string.
 func isSingleString(value []byte) bool {
 	value = bytes.TrimSuffix(bytes.TrimPrefix(value, []byte("[")), []byte("]"))
 	return len(value) > 0 && value[0] == '"' && jsonStringLen(value) == len(value)
 }
 
-// nested writes a length-delimited field whose content fill appends.
+// encodeNested writes a length-delimited field whose content is appended by
+// fill.
 func (e *encoder) encodeNested(number protowire.Number, fill func() error) error {
-	if e.depth++; e.depth > 3*maxDepth { // A JSON object in a Struct takes three levels.
+	// A JSON object in a Struct takes three levels.
+	if e.depth++; e.depth > 3*maxDepth {
 		return errTooDeep
 	}
 	e.out = protowire.AppendTag(e.out, number, protowire.BytesType)
@@ -153,11 +162,11 @@ func (e *encoder) encodeNested(number protowire.Number, fill func() error) error
 	}
 	e.depth--
 	e.out = slices.Insert(e.out, start,
-		binary.AppendUvarint(nil, uint64(len(e.out)-start))...) //nolint:gosec // A length.
+		binary.AppendUvarint(nil, uint64(len(e.out)-start))...) // a length is not negative
 	return nil
 }
 
-// message encodes text as a message of type d.
+// encodeMessage encodes the JSON value text as a message of type d.
 func (e *encoder) encodeMessage(d protoreflect.MessageDescriptor, text []byte) error {
 	isObject, isArray := text[0] == '{', text[0] == '['
 	switch name := d.FullName(); {
@@ -178,9 +187,11 @@ func (e *encoder) encodeMessage(d protoreflect.MessageDescriptor, text []byte) e
 	return e.convert(d, text, structureCostPerByte*len(text))
 }
 
-// object encodes the members of a large object one by one.
+// encodeObject encodes a large JSON object as a message of type d, one member
+// at a time.
 func (e *encoder) encodeObject(d protoreflect.MessageDescriptor, text []byte) error {
-	// As in parse, the last member of a name wins, and unknown ones are dropped.
+	// As in parseJSON, the last member with a name wins, and unknown members
+	// are dropped.
 	values := map[string][]byte{}
 	for member := range jsonElements(text) {
 		quoted, value := splitMember(member)
@@ -220,7 +231,7 @@ func (e *encoder) fieldNamed(d protoreflect.MessageDescriptor, name string) prot
 	return x.TypeDescriptor()
 }
 
-// field encodes the value of f.
+// encodeField encodes the JSON value as the field f.
 func (e *encoder) encodeField(f protoreflect.FieldDescriptor, value []byte) error {
 	switch {
 	case len(value) <= e.partSize:
@@ -234,7 +245,8 @@ func (e *encoder) encodeField(f protoreflect.FieldDescriptor, value []byte) erro
 	return e.convertField(f, value)
 }
 
-// batches encodes the items of a list or map, several at a time.
+// encodeBatches encodes the items of the list or map field f, several at a
+// time.
 func (e *encoder) encodeBatches(f protoreflect.FieldDescriptor, items iter.Seq[[]byte], opening, closing byte) error {
 	batch := []byte{opening}
 	flush := func() error {
@@ -276,7 +288,7 @@ func (e *encoder) encodeBatches(f protoreflect.FieldDescriptor, items iter.Seq[[
 	return flush()
 }
 
-// entry encodes a large entry of the map f.
+// encodeMapEntry encodes a large entry of the map field f.
 func (e *encoder) encodeMapEntry(f protoreflect.FieldDescriptor, member []byte) error {
 	key, value := splitMember(member)
 	return e.encodeNested(f.Number(), func() error {

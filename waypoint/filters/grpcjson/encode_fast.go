@@ -9,10 +9,11 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// appendFlat appends a JSON object as an occurrence of the message field f, if
-// the object has only plain strings, integers and booleans. Such items make up
-// most large lists, and this avoids the garbage of converting them with protojson.
-// It returns out and false for anything else, including invalid values.
+// appendFlatObject appends the JSON object text to out as an occurrence of the
+// message field f, if the object has only plain strings, integers and booleans.
+// Such items make up most large lists, and this avoids the garbage of
+// converting them with protojson. It returns out and false for any other input,
+// including invalid values.
 func appendFlatObject(out []byte, f protoreflect.FieldDescriptor, text []byte) (_ []byte, ok bool) {
 	if f.Kind() != protoreflect.MessageKind || f.IsMap() || text[0] != '{' || isWellKnown(f.Message()) {
 		return out, false
@@ -33,7 +34,8 @@ func appendFlatObject(out []byte, f protoreflect.FieldDescriptor, text []byte) (
 		}
 	}
 	if cap(out)-len(out) < 2*len(wire) {
-		out = slices.Grow(out, len(out)) // Doubling leaves less garbage than append.
+		// Doubling leaves less garbage than append.
+		out = slices.Grow(out, len(out))
 	}
 	return appendField(out, f.Number(), wire), true
 }
@@ -55,5 +57,6 @@ func appendScalar(wire []byte, f protoreflect.FieldDescriptor, value []byte) (_ 
 		return wire, false
 	}
 	wire = protowire.AppendTag(wire, f.Number(), protowire.VarintType)
-	return protowire.AppendVarint(wire, uint64(n)), err == nil //nolint:gosec // Negative numbers are sign-extended.
+	// Negative numbers are sign-extended.
+	return protowire.AppendVarint(wire, uint64(n)), err == nil
 }

@@ -1,28 +1,35 @@
-// Package grpcjson lets clients that speak JSON call gRPC services.
+// Package grpcjson implements Envoy's gRPC-JSON transcoder, which lets JSON
+// clients call gRPC services.
 //
-// What it does: finds the method that a request means, by the google.api.http rules of the services' descriptors, makes a gRPC call of it, and JSON of the answer.
-// Calls of gRPC, requests that mean no method, and answers that are none of gRPC pass as they are.
+// The filter finds the method for a request by the google.api.http rules in the
+// services' descriptors. It converts the request to a gRPC call and the
+// response to JSON. gRPC requests, requests that match no method, and responses
+// that are not gRPC pass unchanged.
 //
-//	filter.go    the configuration, and where the request and the answer come by
-//	rules.go     the methods of the descriptors, and which one a request means
-//	template.go  the path of a rule
-//	request.go   the call
-//	bind.go      what path and query say of its message
-//	json.go      messages from JSON, and as JSON
-//	encode.go    large JSON values, converted in parts
-//	direct.go    a fast path for the items of large lists
-//	decode.go    large messages, converted in parts
-//	split.go     iterators over JSON text and protobuf fields
-//	list.go      the messages of a client that sends many
-//	answer.go    what the service says
-//	stream.go    the messages of a service that gives many
+//	filter.go           configuration and filter entry points
+//	rules.go            HTTP rules and request matching
+//	template.go         path templates
+//	request.go          request conversion
+//	bind.go             fields that the path and the query set
+//	json.go             conversion between JSON and messages
+//	encode.go           large JSON values, converted in parts
+//	encode_fast.go      a fast path for the items of large lists
+//	decode.go           large messages, converted in parts
+//	split.go            iterators over JSON and protobuf fields
+//	request_stream.go   client streaming
+//	response.go         response conversion
+//	response_stream.go  server streaming
 //
-// Configured by: envoy.extensions.filters.http.grpc_json_transcoder.v3.GrpcJsonTranscoder, by route too. Refuses: a descriptor set in a file, which would be one of
-// Envoy's container; services that it does not have. Notes: capture_unknown_query_parameters.
+// The filter is configured by
+// envoy.extensions.filters.http.grpc_json_transcoder.v3.GrpcJsonTranscoder,
+// also per route. The filter chain fails closed on a descriptor set in a file,
+// which would be a file in Envoy's container, and on services that are missing
+// from the descriptors. capture_unknown_query_parameters is reported as
+// unsupported.
 //
-// Writes: the request and the answer of such a call, with x-envoy-original-path and x-envoy-original-method; answers with details grpc_json_transcode_failure.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// The filter rewrites the request and the response of a matching call, and adds
+// the headers x-envoy-original-path and x-envoy-original-method. Its local
+// replies have the details grpc_json_transcode_failure.
 package grpcjson
 
 import (
@@ -41,10 +48,11 @@ import (
 	transcoderv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/grpc_json_transcoder/v3"
 )
 
-// maxMessage is the longest message in bytes, unless the configuration says otherwise: gRPC's usual limit.
+// defaultMaxMessageBytes is the size limit of a message unless the
+// configuration sets another. It is gRPC's usual limit.
 const defaultMaxMessageBytes = 4 << 20
 
-// HTTP returns the compiler.
+// HTTP returns the compiler for the gRPC-JSON transcoder filter.
 func HTTP() filter.Compiler[filter.HTTP] {
 	out := filter.NewCompiler(func(name filter.Named, c *transcoderv3.GrpcJsonTranscoder) (filter.HTTP, error) {
 		t, err := compile(c)
@@ -53,7 +61,7 @@ func HTTP() filter.Compiler[filter.HTTP] {
 	return filter.WithPerRoute(out, compile)
 }
 
-// transcoder is a compiled configuration.
+// A transcoder is a compiled GrpcJsonTranscoder configuration.
 type transcoder struct {
 	options *transcoderv3.GrpcJsonTranscoder
 	rules   ruleSet
@@ -81,7 +89,7 @@ func compile(c *transcoderv3.GrpcJsonTranscoder) (*transcoder, error) {
 	return t, t.rules.load(files, c.GetServices(), c.GetAutoMapping())
 }
 
-// Notes are what it leaves out.
+// Notes lists the unsupported settings that the transcoder ignores.
 func (t *transcoder) Notes() []string {
 	if t.options.GetCaptureUnknownQueryParameters() {
 		return []string{"capture_unknown_query_parameters: not supported; unknown parameters are ignored"}
@@ -94,12 +102,14 @@ type httpFilter struct {
 	filter.Named
 }
 
-// call is a request that means a method. It keeps its transcoder, since the method's path may lead to a route with another one.
+// A transcodedCall is a request that has matched a gRPC method. It keeps its
+// transcoder, because the method's path may select a route with a different
+// transcoder.
 type transcodedCall struct {
 	*transcoder
 	*httpRule
 	bindings []binding
-	// longestRequest and longestAnswer limit the size of a message, in bytes.
+	// maxRequestBytes and maxResponseBytes limit the size of each message.
 	maxRequestBytes, maxResponseBytes int
 }
 

@@ -22,7 +22,9 @@ import (
 	transcoderv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/grpc_json_transcoder/v3"
 )
 
-// descriptors have the service a.Shop. Each of its methods gives what it takes, so that a call can be its own answer.
+// shopDescriptors returns a descriptor set with the service a.Shop. Each method
+// has the same request and response type, so that a request can be echoed as
+// its response.
 func shopDescriptors(t testing.TB) []byte {
 	t.Helper()
 	body := ParseJSON(t, &descriptorpb.FileDescriptorProto{},
@@ -67,7 +69,8 @@ func shopDescriptors(t testing.TB) []byte {
 	return b
 }
 
-// shop is the filter with more options, in JSON.
+// shopFilter returns a filter for the service a.Shop. options holds additional
+// JSON fields for its configuration.
 func shopFilter(t testing.TB, options string) filter.HTTP {
 	t.Helper()
 	c := ParseJSON(t, &transcoderv3.GrpcJsonTranscoder{}, "{"+options+"}")
@@ -76,7 +79,9 @@ func shopFilter(t testing.TB, options string) filter.HTTP {
 	return MustCompile(t, HTTP(), "a", c)
 }
 
-// pass sends the message's body through the filter, byte by byte if that wants it in pieces.
+// filteredBody returns the body of the current message after the filter has
+// processed it. If the filter streams the body, it is passed one byte at a
+// time.
 func filteredBody(x *filter.Exchange) (string, error) {
 	l := CallbacksOf(x)
 	if len(l.BodyFilters) == 0 {
@@ -89,7 +94,9 @@ func filteredBody(x *filter.Exchange) (string, error) {
 	return RunBodyFilters(x, l.Trailers, chunks...)
 }
 
-// answered lets the service answer with a body and fields, which are the head's if there is no body.
+// simulateResponse passes a gRPC response through the filter and returns a
+// description of the result. fields holds alternating names and values. They
+// are trailers, or headers if body is nil.
 func simulateResponse(f filter.HTTP, x *filter.Exchange, body []byte, fields ...string) string {
 	l := CallbacksOf(x)
 	x.Response, l.Body, l.Trailers = &message.Head{Status: 200}, body, &header.Fields{}
@@ -112,7 +119,9 @@ func simulateResponse(f filter.HTTP, x *filter.Exchange, body []byte, fields ...
 	return fmt.Sprint(x.Response.Status, " ", x.Response.Fields.Value(header.ContentType), " ", text)
 }
 
-// echoed makes a request, "METHOD PATH BODY", to a service that gives back what it gets.
+// callEchoService sends a request in the form "METHOD PATH BODY" through the
+// filter to a simulated service that echoes it, and returns a description of
+// the result.
 func callEchoService(f filter.HTTP, request string) string {
 	words := append(strings.SplitN(request, " ", 3), "", "")
 	x := New(words[0], words[1], "content-type: text/csv")
@@ -133,7 +142,8 @@ func callEchoService(f filter.HTTP, request string) string {
 	return strings.TrimPrefix(x.Request.Path, "/a.Shop/") + " " + strings.TrimPrefix(got, "200 application/json ")
 }
 
-// e2e/grpcjson and e2e/fake have such calls beside a real Envoy.
+// TestRequestTranscoding verifies the conversion of requests by echoing them.
+// The end-to-end tests compare such calls with a real Envoy.
 func TestRequestTranscoding(t *testing.T) {
 	const strict = `"request_validation_options": {"reject_unknown_method": true, "reject_unknown_query_parameters": true, "reject_binding_body_field_collisions": true}`
 	for _, c := range []struct{ options, request, want string }{
@@ -225,7 +235,8 @@ func TestResponseTranscoding(t *testing.T) {
 	}
 }
 
-// Whatever a client sends, nothing panics, and what the service gets of it is a message.
+// FuzzCall verifies that no request causes a panic, and that the service
+// receives only valid messages.
 func FuzzCall(f *testing.F) {
 	for _, seed := range []string{
 		"GET /items/a?inside.inside.tags=%2&lasts=1s", `PUT /items/a {"inside": {"size": 1}}`,

@@ -20,20 +20,22 @@ import (
 	transcoderv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/grpc_json_transcoder/v3"
 )
 
-// maxDepth is how deep a client's messages may be in each other.
+// maxDepth limits the nesting of messages in a client's request.
 const maxDepth = 100
 
-// defaultPartSize keeps the memory for one conversion small. Decoded into maps and
-// dynamic messages, data can take a hundred times its size.
+// defaultPartSize is the size in bytes above which a message is converted in
+// parts. It keeps the memory for one conversion small, because data that is
+// decoded into maps and dynamic messages can use a hundred times its size.
 const defaultPartSize = 2 << 10
 
-// codec reads and writes messages as JSON.
+// A codec converts between protobuf messages and JSON.
 type codec struct {
 	unmarshalOptions     protojson.UnmarshalOptions
 	marshalOptions       protojson.MarshalOptions
 	addWhitespace        bool
-	caseInsensitiveEnums bool // of the names of enums
-	// partSize is the size in bytes above which a message is converted in parts.
+	caseInsensitiveEnums bool
+	// partSize is the size in bytes above which a message is converted in
+	// parts.
 	partSize int
 }
 
@@ -50,7 +52,9 @@ func newCodec(c *transcoderv3.GrpcJsonTranscoder, files *protoregistry.Files) co
 	}
 }
 
-// print returns a message as JSON, spelled as Envoy does it. Package protojson varies its spaces on purpose.
+// formatMessage returns m as JSON in the same format as Envoy. The output of
+// package protojson is reformatted, because it varies its white space on
+// purpose.
 func (c *codec) formatMessage(m proto.Message) ([]byte, error) {
 	text, err := c.marshalOptions.Marshal(m)
 	if err != nil {
@@ -59,7 +63,7 @@ func (c *codec) formatMessage(m proto.Message) ([]byte, error) {
 	return c.formatJSON(text)
 }
 
-// format applies Envoy's whitespace and escapes to JSON text.
+// formatJSON applies Envoy's white space and escapes to the JSON in text.
 func (c *codec) formatJSON(text []byte) (_ []byte, err error) {
 	var out bytes.Buffer
 	if c.addWhitespace {
@@ -75,7 +79,8 @@ func (c *codec) formatJSON(text []byte) (_ []byte, err error) {
 		[]byte(`\u003e`)), err
 }
 
-// parse reads JSON into a field of m; without one, into m.
+// parseJSON parses the JSON in text into the field of m at the path into, or
+// into m itself if the path is empty.
 func (c *codec) parseJSON(text []byte, m proto.Message, into fieldPath) error {
 	if !utf8.Valid(text) {
 		return errors.New("the body is not UTF-8")
@@ -102,11 +107,13 @@ func (c *codec) parseJSON(text []byte, m proto.Message, into fieldPath) error {
 	return c.unmarshalOptions.Unmarshal(text, m)
 }
 
-// tidy makes what Envoy takes for a message what package protojson takes: a single value for a list, a truth in quotes, an enum in another spelling.
-// What is wrong beyond that is for protojson to find.
+// normalize rewrites the decoded JSON tree for a message of type d, so that
+// package protojson accepts the forms that Envoy accepts. These are a single
+// value for a list, a quoted boolean, and an enum name in another spelling.
+// Other errors are left for protojson to report.
 func (c *codec) normalize(tree any, d protoreflect.MessageDescriptor) (err error) {
 	object, _ := tree.(map[string]any)
-	if d.ParentFile().Package() == "google.protobuf" { // they have forms of their own
+	if d.ParentFile().Package() == "google.protobuf" { // well-known types have special JSON forms
 		return nil
 	}
 	for name, v := range object {
@@ -152,7 +159,7 @@ func (c *codec) normalizeValue(v any, f protoreflect.FieldDescriptor) (any, erro
 	return v, nil
 }
 
-// enum reads the name of a value, or its number.
+// parseEnum parses text as the name or the number of a value of the enum d.
 func (c *codec) parseEnum(d protoreflect.EnumDescriptor, text string) (protoreflect.EnumNumber, error) {
 	v := d.Values().ByName(protoreflect.Name(text))
 	if v == nil && c.caseInsensitiveEnums {

@@ -23,8 +23,8 @@ import (
 	transcoderv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/grpc_json_transcoder/v3"
 )
 
-// treeCall returns a call of a method whose request and response have every kind
-// of field that is converted in parts.
+// newTreeCall returns a call of a method whose request and response have every
+// kind of field that is converted in parts.
 func newTreeCall(t *testing.T, options, query string, partSize int) *transcodedCall {
 	t.Helper()
 	file := ParseJSON(t, &descriptorpb.FileDescriptorProto{}, `{
@@ -66,7 +66,7 @@ func newTreeCall(t *testing.T, options, query string, partSize int) *transcodedC
 	return c
 }
 
-// A generator produces random JSON for a.Tree.
+// A jsonGenerator produces random JSON for the message a.Tree.
 type jsonGenerator struct{ *rand.Rand }
 
 func (g jsonGenerator) join(opening, closing string, item func(i int) string) string {
@@ -117,7 +117,8 @@ func (g jsonGenerator) randomTree(depth int) string {
 
 func unlimitedReservation() *filter.Reservation { return filter.NewReservation((*h2.Budget)(nil)) }
 
-// Converting in parts gives the same result as converting in one step.
+// TestConversionInParts verifies that converting a message in parts gives the
+// same result as converting it in one step.
 func TestConversionInParts(t *testing.T) {
 	const printDefaults = `, "print_options": {"always_print_primitive_fields": true, "preserve_proto_field_names": true}`
 	for seed := range uint64(150) {
@@ -172,8 +173,9 @@ func TestInvalidLargeBody(t *testing.T) {
 	}
 }
 
-// A message of many small items fits into a few times its size, in both
-// directions, and fails if even that is not available.
+// TestLargeMessageMemory verifies that converting a message of many small items
+// needs only a few times its size in both directions, and fails if that memory
+// is not available.
 func TestLargeMessageMemory(t *testing.T) {
 	c := newTreeCall(t, "", "", defaultPartSize)
 	body := []byte(`{"children":[` + strings.Repeat(`{"id":1},`, 50_000) + `{"id":1}]}`)

@@ -19,7 +19,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// meant returns the call that a request means, or its refusal. Neither: it passes as it is.
+// matchRequest returns the call for the gRPC method that the request h matches,
+// or a local reply that rejects the request. If both results are nil, the
+// request passes unchanged.
 func (t *transcoder) matchRequest(h *message.Head) (*transcodedCall, *filter.Reply) {
 	strict := t.options.GetRequestValidationOptions()
 	path, query, _ := strings.Cut(h.Path, "?")
@@ -46,7 +48,8 @@ func rejectionReply(status int, details, text string) *filter.Reply {
 	return &filter.Reply{Status: status, Body: text, Details: details, Cause: failures.BadRequest, Reason: text}
 }
 
-// mistake is the answer to a request of which no message can be made.
+// encodeErrorReply returns the local reply for a request that cannot be
+// converted to a gRPC message.
 func encodeErrorReply(err error) *filter.Reply {
 	if errors.Is(err, filter.ErrNoMemory) {
 		return noMemoryReply()
@@ -64,14 +67,16 @@ func requestTooLargeReply() *filter.Reply {
 		"Request rejected because the transcoder's internal buffer size exceeds the configured limit.")
 }
 
-// request makes the request one of gRPC.
+// transcodeRequest converts the request x to a gRPC request.
 func (c *transcodedCall) transcodeRequest(x *filter.Exchange) filter.Action {
 	h := x.Request
-	contentType := strings.Clone(h.Fields.Value(header.ContentType)) // a body that passes outlasts the head
+	// A streamed body outlives the headers.
+	contentType := strings.Clone(h.Fields.Value(header.ContentType))
 	if c.method.IsStreamingClient() && x.HasBody() {
 		x.AddBodyFilter(&requestStream{transcodedCall: c, contentType: contentType, memory: x.Reserve()})
 	} else {
-		body, complete, err := x.ReadBody(c.maxRequestBytes + 1) // one byte more tells a body that is too long
+		// One more byte detects an oversized body.
+		body, complete, err := x.ReadBody(c.maxRequestBytes + 1)
 		switch {
 		case err != nil:
 			return filter.Abandon
@@ -98,10 +103,13 @@ func (c *transcodedCall) transcodeRequest(x *filter.Exchange) filter.Action {
 	return filter.Continue
 }
 
-// frameHead is how many bytes gRPC puts before a message: whether it is compressed, and its length.
+// frameHeaderLen is the number of bytes that precede each gRPC message. They
+// hold the compression flag and the message's length.
 const frameHeaderLen = 5
 
-// appendMessage appends the frame of the message that a body is. Path and query are for the first one of a call.
+// appendMessage converts body to a gRPC message and appends its frame to out.
+// first is true for the first message of a call, which also gets the fields
+// from the path and the query.
 func (c *transcodedCall) appendMessage(
 	out, body []byte, contentType string, first bool, memory *filter.Reservation,
 ) ([]byte, error) {
@@ -137,6 +145,6 @@ func (c *transcodedCall) appendMessage(
 	}
 	size := len(large) + proto.Size(m)
 	out = slices.Grow(out, frameHeaderLen+size)
-	out = binary.BigEndian.AppendUint32(append(out, 0), uint32(size)) //nolint:gosec // The body's size is limited.
+	out = binary.BigEndian.AppendUint32(append(out, 0), uint32(size)) // the body's size is limited
 	return proto.MarshalOptions{Deterministic: true, AllowPartial: large != nil}.MarshalAppend(append(out, large...), m)
 }

@@ -8,22 +8,24 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
-// list makes messages of the body of a call that takes many, while it passes: one of each element of a list in JSON, or of each piece of a raw body.
+// A requestStream is a body filter that converts the body of a client-streaming
+// call while it streams. It produces one gRPC message for each element of a
+// JSON array, or for each chunk of a google.api.HttpBody.
 type requestStream struct {
 	*transcodedCall
 	contentType string
 	memory      *filter.Reservation
 
-	element           []byte // as much of it as has come
-	depth             int    // of brackets, the list's own among them
+	element           []byte // the part received so far
+	depth             int    // open brackets, including the array's
 	inString, escaped bool
 	arrayClosed       bool
-	messageCount      int // messages
+	messageCount      int
 }
 
 var errNotArray = errors.New("a streaming call requires a JSON array of messages")
 
-// Data implements [filter.Body].
+// Data implements [filter.BodyFilter].
 func (l *requestStream) Data(p []byte, trailers *header.Fields) (out []byte, err error) {
 	if l.rawRequest {
 		if len(p) > 0 {
@@ -50,7 +52,9 @@ func (l *requestStream) appendFrame(out, body []byte) ([]byte, error) {
 	return l.appendMessage(out, body, l.contentType, l.messageCount == 1, l.memory)
 }
 
-// scan returns the messages of the elements that end in p. It only finds their ends: whether they are JSON shows when they are read.
+// scan returns the gRPC frames for the array elements that end in p. It only
+// finds the element boundaries. An element's JSON is validated when it is
+// converted.
 func (l *requestStream) scan(p []byte) (out []byte, err error) {
 	for _, c := range p {
 		switch {
@@ -76,7 +80,7 @@ func (l *requestStream) scan(p []byte) (out []byte, err error) {
 		case c == '{' || c == '[':
 			l.depth++
 		case c == '}' || c == ']':
-			if l.depth--; l.depth == 1 { // the service need not wait for the comma
+			if l.depth--; l.depth == 1 { // send without waiting for the comma
 				l.element = append(l.element, c)
 				if out, err = l.flushElement(out); err != nil {
 					return nil, err
@@ -92,7 +96,8 @@ func (l *requestStream) scan(p []byte) (out []byte, err error) {
 	return out, nil
 }
 
-// flush appends the message of the element that has come, if one has.
+// flushElement appends the gRPC frame for the buffered array element to out, if
+// there is such an element.
 func (l *requestStream) flushElement(out []byte) ([]byte, error) {
 	text := bytes.TrimSpace(l.element)
 	if l.element = nil; len(text) == 0 {

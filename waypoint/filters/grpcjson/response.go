@@ -24,7 +24,8 @@ const (
 	statusDetailsHeader = "grpc-status-details-bin"
 )
 
-// answer makes the service's answer one that the client understands.
+// transcodeResponse converts the upstream's gRPC response to the HTTP response
+// for the client. It leaves a response that is not gRPC unchanged.
 func (c *transcodedCall) transcodeResponse(x *filter.Exchange) {
 	h := x.Response
 	switch {
@@ -40,7 +41,8 @@ func (c *transcodedCall) transcodeResponse(x *filter.Exchange) {
 	}
 }
 
-// headOnly is for an answer that has its status in its head.
+// transcodeTrailersOnly converts a trailers-only gRPC response, which has its
+// status in the headers and no body.
 func (c *transcodedCall) transcodeTrailersOnly(x *filter.Exchange) {
 	h := x.Response
 	if c.method.IsStreamingServer() {
@@ -56,7 +58,8 @@ func (c *transcodedCall) transcodeTrailersOnly(x *filter.Exchange) {
 	}
 }
 
-// one waits for the message and the status that follows it.
+// transcodeUnaryResponse converts the response of a method without server
+// streaming. It waits for the message and for the status in the trailers.
 func (c *transcodedCall) transcodeUnaryResponse(x *filter.Exchange) {
 	h := x.Response
 	body, complete, err := x.ReadBody(c.maxResponseBytes + 1)
@@ -89,7 +92,8 @@ func (c *transcodedCall) transcodeUnaryResponse(x *filter.Exchange) {
 		memory.Resize(cap(text))
 		setContentType(h, contentType)
 	}
-	for _, id := range [...]header.ID{header.GRPCStatus, header.GRPCMessage} { // not all clients get trailers
+	// Not all clients receive trailers.
+	for _, id := range [...]header.ID{header.GRPCStatus, header.GRPCMessage} {
 		if trailers.Has(id) {
 			h.Fields.Set(id, trailers.Value(id))
 		}
@@ -125,7 +129,9 @@ var (
 	errTruncated  = errors.New("message is truncated")
 )
 
-// frameLength is that of the frame with which b begins, as far as b tells.
+// frameLength returns the length of the gRPC frame at the start of b, including
+// its header. If b is shorter than a frame header, it returns the length of the
+// header.
 func frameLength(b []byte) int {
 	if len(b) < frameHeaderLen {
 		return frameHeaderLen
@@ -133,7 +139,8 @@ func frameLength(b []byte) int {
 	return frameHeaderLen + int(binary.BigEndian.Uint32(b[1:]))
 }
 
-// first returns what the client gets of the message with which b begins.
+// decodeFrame converts the gRPC message in the first frame of b, and returns
+// the bytes and the content type for the client.
 func (c *transcodedCall) decodeFrame(b []byte, memory *filter.Reservation) (text []byte, contentType string, _ error) {
 	switch {
 	case len(b) < frameLength(b):
@@ -162,7 +169,8 @@ func (c *transcodedCall) decodeFrame(b []byte, memory *filter.Reservation) (text
 	return text, jsonContentType, err
 }
 
-// setType sets a type that the service may have chosen.
+// setContentType sets a content type that the service may have chosen. It
+// removes the header if contentType is empty or invalid.
 func setContentType(h *message.Head, contentType string) {
 	if contentType == "" || strings.ContainsAny(contentType, "\r\n\x00") {
 		h.Fields.Del(header.ContentType)
@@ -171,7 +179,9 @@ func setContentType(h *message.Head, contentType string) {
 	h.Fields.Set(header.ContentType, contentType)
 }
 
-// explain makes the error that some fields tell of the answer's body, if the configuration wants that.
+// convertStatusToBody implements convert_grpc_status. If the option is set and
+// the headers or trailers f hold an error status, it makes that status the JSON
+// body of the response. It reports whether it did so.
 func (c *transcodedCall) convertStatusToBody(x *filter.Exchange, f *header.Fields) bool {
 	code, err := strconv.ParseInt(f.Value(header.GRPCStatus), 10, 32)
 	if !c.options.GetConvertGrpcStatus() || err != nil || code == 0 {
@@ -184,7 +194,7 @@ func (c *transcodedCall) convertStatusToBody(x *filter.Exchange, f *header.Field
 		s = &statuspb.Status{Code: int32(code), Message: unescape(f.Value(header.GRPCMessage), "")}
 	}
 	text, err := c.formatMessage(s)
-	if err != nil { // the descriptors lack the type of a detail
+	if err != nil { // a detail's type is not in the descriptors
 		return false
 	}
 	f.Del(header.GRPCStatus)
@@ -195,7 +205,7 @@ func (c *transcodedCall) convertStatusToBody(x *filter.Exchange, f *header.Field
 	return true
 }
 
-// httpStatus is the status of HTTP for one of gRPC.
+// httpStatus returns the HTTP status that corresponds to a grpc-status value.
 func httpStatus(grpc string) int {
 	statuses := [...]int{200, 499, 500, 400, 504, 404, 409, 403, 429, 400, 409, 400, 501, 500, 503, 500, 401}
 	switch code, err := strconv.Atoi(grpc); {

@@ -9,13 +9,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
-// many lets the messages of a service that gives many pass as they come.
+// transcodeStreamingResponse sets up the conversion of a server-streaming
+// response, whose messages are forwarded as they arrive.
 func (c *transcodedCall) transcodeStreamingResponse(x *filter.Exchange) {
 	h := x.Response
 	h.Fields.Del(header.ContentLength)
 	h.Fields.Set(header.ContentType, c.streamContentType())
 	memory := x.Reserve()
-	if c.rawResponse { // the first message says what all of them are
+	if c.rawResponse { // the first message sets the content type
 		b, _, err := x.ReadBody(frameHeaderLen)
 		if err == nil && frameLength(b) <= c.maxResponseBytes {
 			b, _, err = x.ReadBody(frameLength(b))
@@ -38,21 +39,23 @@ func (c *transcodedCall) streamContentType() string {
 	return jsonContentType
 }
 
-// brackets tells whether the messages of a stream are written as a list.
+// usesJSONArray reports whether the messages of a streaming response are
+// written as a JSON array.
 func (c *transcodedCall) usesJSONArray() bool {
 	p := c.options.GetPrintOptions()
 	return !c.rawResponse && !p.GetStreamSseStyleDelimited() && !p.GetStreamNewlineDelimited()
 }
 
-// stream is the body of such an answer.
+// A responseStream is a body filter that converts the messages of a
+// server-streaming response.
 type responseStream struct {
 	*transcodedCall
-	partialFrame []byte // of a message that is not all there
+	partialFrame []byte
 	wroteMessage bool
 	memory       *filter.Reservation
 }
 
-// Data implements [filter.Body].
+// Data implements [filter.BodyFilter].
 func (s *responseStream) Data(p []byte, trailers *header.Fields) (out []byte, _ error) {
 	s.partialFrame = append(s.partialFrame, p...)
 	for n := frameLength(s.partialFrame); n <= len(s.partialFrame); n = frameLength(s.partialFrame) {
@@ -66,7 +69,7 @@ func (s *responseStream) Data(p []byte, trailers *header.Fields) (out []byte, _ 
 		out, s.partialFrame = s.appendDelimited(out, text), s.partialFrame[n:]
 	}
 	if len(s.partialFrame) == 0 {
-		s.partialFrame = nil // a stream that waits keeps nothing
+		s.partialFrame = nil // an idle stream retains no memory
 	}
 	switch {
 	case frameLength(s.partialFrame) > s.maxResponseBytes:
@@ -83,7 +86,8 @@ func (s *responseStream) Data(p []byte, trailers *header.Fields) (out []byte, _ 
 	return append(out, ']'), nil
 }
 
-// appendDelimited appends a message as it stands among others.
+// appendDelimited appends the converted message text to out, with the
+// delimiters that the print options require.
 func (s *responseStream) appendDelimited(out, text []byte) []byte {
 	before, after := "[", ""
 	switch p := s.options.GetPrintOptions(); {

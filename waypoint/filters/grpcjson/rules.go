@@ -13,26 +13,30 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 )
 
-// rule is one way to call a method.
+// An httpRule maps an HTTP method and a path template to a gRPC method.
 type httpRule struct {
 	method     protoreflect.MethodDescriptor
-	grpcPath   string // of the method, for gRPC
-	httpMethod string // "*": any
+	grpcPath   string // /package.Service/Method
+	httpMethod string // "*" matches any method
 	pathTemplate
 
-	// into and from are the fields that the bodies of request and answer are; none: the whole message.
+	// requestBodyField and responseBodyField are the message fields that the
+	// HTTP bodies correspond to. An empty path means the whole message.
 	requestBodyField, responseBodyField fieldPath
-	// rawIn and rawOut: these are a google.api.HttpBody, which is bytes of any type.
+	// rawRequest and rawResponse are true if the corresponding body is a
+	// google.api.HttpBody, which holds bytes of any content type.
 	rawRequest, rawResponse bool
 }
 
-// rules are those of all services, in the order in which they are tried.
+// A ruleSet holds the HTTP rules of all services, in the order in which they
+// are tried.
 type ruleSet struct {
 	all   []*httpRule
 	verbs map[string]bool
 }
 
-// read takes the rules of the services. automatic: a method without one is POST /package.Service/Method.
+// load adds the HTTP rules of the named services. If autoMapping is true, a
+// method without a rule is mapped to POST /package.Service/Method.
 func (rs *ruleSet) load(files *protoregistry.Files, services []string, autoMapping bool) error {
 	rs.verbs = map[string]bool{}
 	for _, name := range services {
@@ -54,7 +58,8 @@ func (rs *ruleSet) load(files *protoregistry.Files, services []string, autoMappi
 		}
 	}
 	slices.SortStableFunc(rs.all, func(a, b *httpRule) int {
-		return cmp.Or(slices.Compare(a.sortKey(), b.sortKey()), strings.Compare(b.httpMethod, a.httpMethod)) // "*" after the names
+		// "*" sorts after specific methods.
+		return cmp.Or(slices.Compare(a.sortKey(), b.sortKey()), strings.Compare(b.httpMethod, a.httpMethod))
 	})
 	return nil
 }
@@ -86,7 +91,7 @@ func (rs *ruleSet) add(m protoreflect.MethodDescriptor, path string, annotation 
 	return nil
 }
 
-// pattern is the method of HTTP and the path that a rule is for.
+// rulePattern returns the HTTP method and the path template of r.
 func rulePattern(r *annotations.HttpRule) (method, path string) {
 	switch p := r.GetPattern().(type) {
 	case *annotations.HttpRule_Get:
@@ -103,7 +108,8 @@ func rulePattern(r *annotations.HttpRule) (method, path string) {
 	return r.GetCustom().GetKind(), r.GetCustom().GetPath()
 }
 
-// bodyField finds the field of a message that a rule names as a body.
+// resolveBodyField returns the path of the field of d that a rule names as its
+// body. raw is true if the body is a google.api.HttpBody.
 func resolveBodyField(d protoreflect.MessageDescriptor, name string) (path fieldPath, raw bool, err error) {
 	if name != "" && name != "*" {
 		if path, err = parseFieldPath(d, name); err != nil || !isSingularMessage(path.last()) {
@@ -119,13 +125,16 @@ func resolveBodyField(d protoreflect.MessageDescriptor, name string) (path field
 		is(httpBodyDataField, protoreflect.BytesKind), nil
 }
 
-// The fields of a google.api.HttpBody.
+// These are the field names of google.api.HttpBody.
 const (
 	httpBodyTypeField = "content_type"
 	httpBodyDataField = "data"
 )
 
-// find returns the rule for a path without its query, and the path's segments. anyVerb: a colon in the last one begins a verb even if no rule has that.
+// find returns the rule that matches method and path, and the path's segments.
+// path must not include the query. It returns nil if no rule matches. If
+// anyVerb is true, a colon in the last segment starts a custom verb even if no
+// rule has that verb.
 func (rs *ruleSet) find(method, path string, anyVerb bool) (*httpRule, []string) {
 	verb := ""
 	if i := strings.LastIndexByte(path, ':'); i > strings.LastIndexByte(path, '/') && i+1 < len(path) &&

@@ -11,8 +11,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// elements yields the elements of a JSON array, or the members of an object in
-// the form "name": value. text must be valid JSON without surrounding whitespace.
+// jsonElements yields the elements of a JSON array, or the members of an object
+// in the form "name": value. text must be valid JSON without surrounding white
+// space.
 func jsonElements(text []byte) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
 		depth, start := 0, 1
@@ -34,7 +35,7 @@ func jsonElements(text []byte) iter.Seq[[]byte] {
 	}
 }
 
-// stringLength returns the length of the JSON string at the start of text,
+// jsonStringLen returns the length of the JSON string at the start of text,
 // including its quotes.
 func jsonStringLen(text []byte) int {
 	i := 1
@@ -46,14 +47,14 @@ func jsonStringLen(text []byte) int {
 	return i + 1
 }
 
-// splitMember returns the quoted name and the value of an object's member.
+// splitMember returns the quoted name and the value of a JSON object's member.
 func splitMember(member []byte) (name, value []byte) {
 	n := jsonStringLen(member)
 	return member[:n], bytes.TrimLeft(member[n:], ": \t\r\n")
 }
 
 func unquote(quoted []byte) (text string) {
-	_ = json.Unmarshal(quoted, &text) // It was validated as part of the body.
+	_ = json.Unmarshal(quoted, &text) // validated as part of the body
 	return text
 }
 
@@ -61,11 +62,12 @@ func unquote(quoted []byte) (text string) {
 type wireField struct {
 	number  protowire.Number
 	kind    protowire.Type
-	encoded []byte // with the tag
+	encoded []byte // including the tag
 	payload []byte // of a length-delimited field
 }
 
-// wireFields yields the fields of an encoded message, and stops at malformed data.
+// wireFields yields the fields of an encoded message, and stops at malformed
+// data.
 func wireFields(wire []byte) iter.Seq[wireField] {
 	return func(yield func(wireField) bool) {
 		for rest := wire; len(rest) > 0; {
@@ -89,7 +91,8 @@ func appendField(wire []byte, number protowire.Number, payload []byte) []byte {
 	return protowire.AppendBytes(protowire.AppendTag(wire, number, protowire.BytesType), payload)
 }
 
-// The well-known types that hold arbitrary JSON, and so can be large.
+// These are the well-known types that hold arbitrary JSON, and can therefore be
+// large.
 const (
 	structType = "google.protobuf.Struct"
 	listType   = "google.protobuf.ListValue"
@@ -100,13 +103,15 @@ func isWellKnown(d protoreflect.MessageDescriptor) bool {
 	return d.ParentFile().Package() == "google.protobuf"
 }
 
-// Memory per byte of input, for data that is converted in one step.
+// These constants estimate the bytes of memory that a conversion in one step
+// needs for each byte of input.
 const (
 	scalarCostPerByte    = 8
 	structureCostPerByte = 100
 )
 
-// withMemory calls f while cost more bytes are reserved.
+// withMemory reserves cost more bytes, calls f and releases them again. It
+// returns [filter.ErrNoMemory] if the bytes are not available.
 func withMemory(memory *filter.Reservation, cost int, f func() error) error {
 	if !memory.Grow(cost) {
 		return filter.ErrNoMemory

@@ -6,21 +6,24 @@ import (
 	"strings"
 )
 
-// Segments of a template that stand for any one of a path, and for any number of them.
+// These template segments match any single path segment and any number of path
+// segments.
 const (
 	wildcardSegment  = "*"
 	wildcardSegments = "**"
 )
 
-// template is the path of a rule, such as /v1/{name=shelves/*}/books:list.
+// A pathTemplate is the path pattern of an HTTP rule, such as
+// /v1/{name=shelves/*}/books:list.
 type pathTemplate struct {
 	segments           []string
-	multiWildcardIndex int // where anyMany is among them; -1: nowhere
+	multiWildcardIndex int // index of "**" in segments, or -1
 	variables          []pathVariable
 	verb               string
 }
 
-// variable names the field that gets some segments.
+// A pathVariable binds the template segments in the range [from, to) to a field
+// of the request message.
 type pathVariable struct {
 	field    string
 	from, to int
@@ -65,7 +68,8 @@ func parseTemplate(text string) (pathTemplate, error) {
 	return t, nil
 }
 
-// place is where the template's segment i begins in a path of so many.
+// pathIndex returns the index at which the template's segment i starts in a
+// path with the given number of segments.
 func (t *pathTemplate) pathIndex(i, segments int) int {
 	if t.multiWildcardIndex >= 0 && i > t.multiWildcardIndex {
 		return i + segments - len(t.segments)
@@ -85,14 +89,18 @@ func (t *pathTemplate) matches(path []string) bool {
 	return true
 }
 
-// ranks order templates: of those that match a path, the one that says more about an earlier segment counts.
+// sortKey returns the key by which templates are ordered. Among the templates
+// that match a path, the template that is more specific in an earlier segment
+// sorts first and takes precedence.
 func (t *pathTemplate) sortKey() []int {
 	var out []int
 	for _, s := range t.segments {
 		out = append(out, slices.Index([]string{wildcardSegment, wildcardSegments}, s))
 	}
 	if t.multiWildcardIndex >= 0 {
-		out = append(out, 2) // what goes on behind ** comes before what ends there
+		// A template that continues after "**" sorts before one that ends
+		// there.
+		out = append(out, 2)
 	}
 	return out
 }

@@ -9,7 +9,8 @@ import (
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 )
 
-// The race detector makes sync.Pool drop things on purpose, hence the build constraint.
+// TestDoesNotAllocate is excluded from race builds, because the race detector
+// makes sync.Pool drop items on purpose.
 func TestDoesNotAllocate(t *testing.T) {
 	f := compile(t, `{"emit_filter_state":true}`)
 	x := New("POST", "/s/m", "content-type: application/grpc")

@@ -1,16 +1,22 @@
-// Package grpcstats counts gRPC messages.
+// Package grpcstats implements Envoy's gRPC statistics filter, which counts the
+// messages of gRPC calls.
 //
-// What it does: follows the frames of gRPC requests and of their answers (a flag byte, four bytes of length, the message) and
-// counts them as they begin, without holding any of them.
+// The filter follows the frames in request and response bodies, each of which
+// has a flag byte, a four-byte length and the message. It counts a message at
+// its first byte and does not buffer it.
 //
-// Configured by: envoy.extensions.filters.http.grpc_stats.v3.FilterConfig (emit_filter_state: without it nothing is counted,
-// since nobody would see it). Refuses: nothing. Notes: stats_for_all_methods, individual_method_stats_allowlist,
-// enable_upstream_stats and replace_dots_in_grpc_service_name, which ask for counters per method (cluster.*.grpc.*).
+// The filter is configured by
+// envoy.extensions.filters.http.grpc_stats.v3.FilterConfig. It counts nothing
+// unless emit_filter_state is set, because the counts would be unused. No
+// setting makes the proxy fail closed. Per-method counters (cluster.*.grpc.*)
+// are not supported, so the proxy reports and ignores stats_for_all_methods,
+// individual_method_stats_allowlist, enable_upstream_stats and
+// replace_dots_in_grpc_service_name.
 //
-// Writes: Exchange.Messages while the request lasts, Record.RequestMessages and ResponseMessages at its end. Istio's metrics
-// istio_request_messages_total and istio_response_messages_total are made of these.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// The counts are in [filter.Exchange.GRPCMessages] while the request is in
+// flight, and in Record.RequestMessages and Record.ResponseMessages when it has
+// finished. They feed the metrics istio_request_messages_total and
+// istio_response_messages_total.
 package grpcstats
 
 import (
@@ -25,7 +31,7 @@ import (
 	grpcstatsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/grpc_stats/v3"
 )
 
-// HTTP returns the compiler.
+// HTTP returns the filter's compiler.
 func HTTP() filter.Compiler[filter.HTTP] {
 	return filter.NewCompiler(func(name filter.Named, c *grpcstatsv3.FilterConfig) (filter.HTTP, error) {
 		f := &httpFilter{Named: name}
@@ -43,7 +49,8 @@ func HTTP() filter.Compiler[filter.HTTP] {
 			}
 		}
 		if !c.GetEmitFilterState() {
-			return &filter.Noop{Named: name, NoteList: f.NoteList}, nil // its counts would go nowhere, so it does not see bodies
+			// The counts would be unused.
+			return &filter.Noop{Named: name, NoteList: f.NoteList}, nil
 		}
 		return f, nil
 	})
@@ -54,7 +61,8 @@ type httpFilter struct {
 	filter.NoteList
 }
 
-// counter is the state of one request. The two directions belong to a goroutine each.
+// A callState holds the message counts and parser state of one gRPC call. Each
+// direction is used by a separate goroutine.
 type callState struct {
 	messages          filter.MessageCounts
 	request, response frameCounter
@@ -66,7 +74,7 @@ var callStatePool = sync.Pool{New: func() any {
 	return c
 }}
 
-// Request begins to count if the request is gRPC: its messages, and with Response those of the answer.
+// Request starts counting messages if the request is a gRPC call.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if x.Record.GRPC {
 		c := callStatePool.Get().(*callState)
@@ -77,7 +85,8 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	return filter.Continue
 }
 
-// Response counts only what is gRPC: the answer may be an error page of a server in between.
+// Response starts counting response messages if the response has a gRPC content
+// type. Other responses, such as an intermediary's error page, are not counted.
 func (f *httpFilter) Response(x *filter.Exchange) {
 	if c, ok := x.Local(f).(*callState); ok &&
 		strings.HasPrefix(x.Response.Fields.Value(header.ContentType), "application/grpc") {
@@ -85,7 +94,8 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 	}
 }
 
-// Finish writes the totals.
+// Finish writes the final message counts to the request's record and recycles
+// the call's state.
 func (f *httpFilter) Finish(x *filter.Exchange) {
 	c, ok := x.Local(f).(*callState)
 	if !ok {
@@ -102,17 +112,18 @@ func (f *httpFilter) Finish(x *filter.Exchange) {
 	callStatePool.Put(c)
 }
 
-// frames is a [filter.Body] that counts the gRPC frames that begin in it.
+// A frameCounter is a [filter.BodyFilter] that counts the gRPC frames that
+// start in a body.
 type frameCounter struct {
 	begun     *atomic.Uint64
 	head      [5]byte
-	prefixLen int    // bytes of head
-	remaining uint32 // bytes of the message still to come
+	prefixLen int    // bytes received of the frame prefix
+	remaining uint32 // unread bytes of the current message
 }
 
 func (f *frameCounter) reset() { f.prefixLen, f.remaining = 0, 0 }
 
-// Data counts, and changes nothing.
+// Data counts the frames that start in body and returns body unchanged.
 func (f *frameCounter) Data(body []byte, _ *header.Fields) ([]byte, error) {
 	begun := uint64(0)
 	for p := body; len(p) > 0; {

@@ -22,7 +22,7 @@ func compile(t *testing.T, config string) filter.HTTP {
 		ParseJSON(t, &grpcstatsv3.FilterConfig{}, config))
 }
 
-// messages are gRPC frames of the given sizes.
+// grpcFrames returns gRPC frames with messages of the given sizes.
 func grpcFrames(sizes ...int) (b []byte) {
 	for _, n := range sizes {
 		b = append(b, 0)
@@ -41,7 +41,7 @@ func TestCountsMessagesAcrossChunks(t *testing.T) {
 		x := New("POST", "/s/m", "content-type: application/grpc+proto")
 		f.Request(x)
 		request, response := grpcFrames(0, 0, 3, 1000, 5), grpcFrames(70000, 0)
-		var both sync.WaitGroup // as in life: each direction has its goroutine
+		var both sync.WaitGroup // one goroutine per direction, as in the proxy
 		toEndpoint, toClient := bodyFilters(f, x)
 		both.Go(func() { feedChunks(t, toEndpoint, request, chunkSize) })
 		both.Go(func() { feedChunks(t, toClient, response, chunkSize) })
@@ -59,7 +59,8 @@ func TestCountsMessagesAcrossChunks(t *testing.T) {
 	}
 }
 
-// bodies are what the filter names for a request that it has seen, and for its answer.
+// bodyFilters returns the body filters that f has added for the request x, and
+// those that it adds for the response.
 func bodyFilters(f filter.HTTP, x *filter.Exchange) (request, response []filter.BodyFilter) {
 	callbacks := CallbacksOf(x)
 	request, callbacks.BodyFilters = callbacks.BodyFilters, nil
@@ -72,7 +73,8 @@ func bodyFilters(f filter.HTTP, x *filter.Exchange) (request, response []filter.
 	return request, response
 }
 
-// pass sends text through in pieces of n bytes.
+// feedChunks sends data through filters in chunks of n bytes and verifies that
+// it is unchanged.
 func feedChunks(t *testing.T, filters []filter.BodyFilter, data []byte, n int) {
 	for p := range slices.Chunk(data, n) {
 		for _, b := range filters {
@@ -95,7 +97,8 @@ func TestTruncatedMessageIsCounted(t *testing.T) {
 	}
 }
 
-// An application that does not speak gRPC answers with a page, in which there are no messages.
+// TestNonGRPCResponseIsNotCounted verifies that no messages are counted in an
+// HTML page from an upstream that does not use gRPC.
 func TestNonGRPCResponseIsNotCounted(t *testing.T) {
 	f := compile(t, `{"emit_filter_state":true}`)
 	for contentType, want := range map[string]uint64{"text/html": 0, "application/grpc+proto": 1} {

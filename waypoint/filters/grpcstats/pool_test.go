@@ -7,7 +7,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// The counter of one request begins the next one at nothing, in the middle of a message or not.
+// TestPooledCallStateIsReset verifies that a recycled callState starts from
+// zero, even if the previous call ended in the middle of a message.
 func TestPooledCallStateIsReset(t *testing.T) {
 	f := &httpFilter{Named: "stats"}
 	x := New("POST", "/s/m", "content-type: application/grpc")
@@ -27,9 +28,10 @@ func TestPooledCallStateIsReset(t *testing.T) {
 	if x.Record.RequestMessages != 2 || x.GRPCMessages != nil || x.Local(f) != nil {
 		t.Errorf("%d messages; left in the exchange: %v, %v", x.Record.RequestMessages, x.GRPCMessages, x.Local(f))
 	}
-	c.messages.Generation.Store(0) // it tells one use from the next
+	c.messages.Generation.Store(0) // changes with each reuse, by design
 	for _, direction := range []*frameCounter{&c.request, &c.response} {
-		if dirty := DirtyFields(direction, "begun", "head"); len(dirty) > 0 { // have tells how much of head counts
+		// With prefixLen 0, stale bytes are unused.
+		if dirty := DirtyFields(direction, "begun", "head"); len(dirty) > 0 {
 			t.Errorf("the next request finds %v", dirty)
 		}
 	}

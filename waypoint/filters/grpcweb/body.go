@@ -10,16 +10,19 @@ import (
 
 var strictBase64 = base64.StdEncoding.Strict()
 
-// decoder makes a gRPC body of one in base64. Clients may encode each of their messages by itself, so there may be padding in the middle.
+// A requestDecoder converts a base64 grpc-web-text request body to a gRPC body.
+// Clients may encode each message separately, so padding can occur in the
+// middle of the body.
 type requestDecoder struct {
-	pending []byte // less than the four characters that make bytes
+	pending []byte // an incomplete group of four characters
 	out     []byte
 }
 
-// Data decodes as many characters as are there.
+// Data decodes all complete base64 groups in p and keeps the remainder for the
+// next call.
 func (d *requestDecoder) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 	d.out = d.out[:0]
-	if len(d.pending) > 0 { // the copy is of a few bytes, unless the client sends them so
+	if len(d.pending) > 0 { // copies only if a chunk split a group
 		p = append(d.pending, p...)
 	}
 	alignedLen := len(p) / 4 * 4
@@ -41,21 +44,24 @@ func (d *requestDecoder) Data(p []byte, trailers *header.Fields) ([]byte, error)
 	return d.out, nil
 }
 
-// trailerFlag marks the frame that has the trailers.
+// trailerFlag marks the gRPC-Web frame that contains the trailers.
 const trailerFlag = 0x80
 
-// encoder makes a gRPC-Web body of one that is gRPC: its trailers become the last frame. As text, each frame is encoded by itself.
+// A responseEncoder converts a gRPC response body to gRPC-Web, in which the
+// trailers become the last frame. For grpc-web-text, it encodes each frame in
+// base64 separately.
 type responseEncoder struct {
 	useBase64 bool
 	out       []byte
 
-	prefix    [5]byte // of the frame that passes: flags, and the length of its message
-	prefixLen int     // bytes of head
-	remaining uint32  // bytes of the message still to come
-	pending   []byte  // up to two bytes, of which base64 makes no whole group
+	prefix    [5]byte // flags and length of the current frame
+	prefixLen int     // bytes received of prefix
+	remaining uint32  // unread bytes of the current message
+	pending   []byte  // up to two bytes not yet encoded
 }
 
-// Data encodes, and adds the trailers at the end.
+// Data converts the chunk p to gRPC-Web. At the end of the body, it appends the
+// trailers as a frame.
 func (e *responseEncoder) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 	if !e.useBase64 && trailers == nil {
 		return p, nil
@@ -77,7 +83,8 @@ func (e *responseEncoder) Data(p []byte, trailers *header.Fields) ([]byte, error
 		frame = append(frame, "\r\n"...)
 	}
 	trailers.Reset()
-	binary.BigEndian.PutUint32(frame[1:], uint32(len(frame)-len(e.prefix))) //nolint:gosec // trailers are bounded
+	// The size of trailers is limited.
+	binary.BigEndian.PutUint32(frame[1:], uint32(len(frame)-len(e.prefix)))
 	if e.useBase64 {
 		e.out = base64.StdEncoding.AppendEncode(e.out, frame)
 	} else {
@@ -86,7 +93,8 @@ func (e *responseEncoder) Data(p []byte, trailers *header.Fields) ([]byte, error
 	return e.out, nil
 }
 
-// frames encodes a piece, with padding where a frame ends.
+// encodeFrames appends the base64 encoding of the chunk p to e.out, with
+// padding at the end of each frame.
 func (e *responseEncoder) encodeFrames(p []byte) {
 	for len(p) > 0 {
 		var part []byte
@@ -96,7 +104,7 @@ func (e *responseEncoder) encodeFrames(p []byte) {
 			e.remaining = binary.BigEndian.Uint32(e.prefix[1:])
 		} else {
 			part = p[:min(len(p), int(e.remaining))]
-			e.remaining -= uint32(len(part)) //nolint:gosec // no more than left
+			e.remaining -= uint32(len(part)) // at most e.remaining
 		}
 		p = p[len(part):]
 		e.pending = append(e.pending, part...)

@@ -1,17 +1,20 @@
-// Package grpcweb lets browsers talk to gRPC backends.
+// Package grpcweb implements Envoy's gRPC-Web filter, which lets browsers call
+// gRPC services.
 //
-// What it does: a gRPC-Web request goes to the backend as gRPC, and the answer's trailers come back at the end of the body, where a browser
-// can read them. Of the form grpc-web-text, bodies are in base64. An answer that is not gRPC becomes one without a body: its text is the
-// grpc-message. Other requests pass as they are.
+// The filter forwards a gRPC-Web request upstream as gRPC. It appends the
+// response trailers to the body, where a browser can read them. With
+// grpc-web-text, bodies are encoded in base64. If the response is not gRPC, its
+// body is moved to the grpc-message header. Other requests pass unchanged.
 //
-// Configured by: envoy.extensions.filters.http.grpc_web.v3.GrpcWeb, which is empty. istiod sends it for ports named grpc-web.
+// The filter is configured by the empty message
+// envoy.extensions.filters.http.grpc_web.v3.GrpcWeb, which istiod sends for
+// ports named grpc-web.
 //
-// Refuses: nothing.
-//
-// Writes: content-type, te, grpc-accept-encoding, grpc-status and grpc-message; for a body that is no base64 400 with details
-// grpc_base_64_decode_failed or grpc_base_64_decode_failed_bad_size; Record.GRPC. Envoy also counts calls by method, as it does for gRPC.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// The filter sets Record.GRPC and the headers content-type, te,
+// grpc-accept-encoding, grpc-status and grpc-message. A request with invalid
+// base64 gets 400 with the details grpc_base_64_decode_failed or
+// grpc_base_64_decode_failed_bad_size. Unlike Envoy, the filter does not count
+// calls per method.
 package grpcweb
 
 import (
@@ -26,7 +29,7 @@ import (
 	grpcwebv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/grpc_web/v3"
 )
 
-// HTTP returns the compiler.
+// HTTP returns the filter's compiler.
 func HTTP() filter.Compiler[filter.HTTP] {
 	return filter.NewCompiler(func(name filter.Named, _ *grpcwebv3.GrpcWeb) (filter.HTTP, error) {
 		return &httpFilter{name}, nil
@@ -38,7 +41,8 @@ const (
 	contentTypeText   = "application/grpc-web-text+proto"
 )
 
-// form tells whether a content-type is gRPC-Web, and whether it is the one in base64.
+// classifyContentType reports whether contentType is a gRPC-Web type, and
+// whether it is the base64 variant grpc-web-text.
 func classifyContentType(contentType string) (web, text bool) {
 	switch contentType {
 	case "application/grpc-web", contentTypeBinary:
@@ -51,10 +55,12 @@ func classifyContentType(contentType string) (web, text bool) {
 
 type httpFilter struct{ filter.Named }
 
-// answer is how the client wants the answer to its request.
+// A responseFormat records the response encoding that the client requested in
+// its Accept header.
 type responseFormat struct{ useBase64 bool }
 
-// Request makes a gRPC request of one that is gRPC-Web.
+// Request converts a gRPC-Web request to gRPC and leaves other requests
+// unchanged.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	h := &x.Request.Fields
 	web, text := classifyContentType(h.Value(header.ContentType))
@@ -77,10 +83,11 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	return filter.Continue
 }
 
-// longestMessage is how much of an answer that is not gRPC becomes a grpc-message, as in Envoy.
+// maxErrorMessageLen is the maximum number of bytes of a non-gRPC response body
+// that are copied to grpc-message. Envoy uses the same limit.
 const maxErrorMessageLen = 16 << 10
 
-// Response makes an answer that the browser understands.
+// Response converts the response to a gRPC-Web request into gRPC-Web format.
 func (f *httpFilter) Response(x *filter.Exchange) {
 	a, ok := x.Local(f).(*responseFormat)
 	if !ok {
@@ -88,13 +95,13 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 	}
 	h := &x.Response.Fields
 	contentType := h.Value(header.ContentType)
-	h.Del(header.ContentLength) // the codec says it where nothing follows
+	h.Del(header.ContentLength) // the codec sets it if there is no body
 	h.Set(header.ContentType, contentTypeBinary)
 	if a.useBase64 {
 		h.Set(header.ContentType, contentTypeText)
 	}
 	if !x.HasBody() {
-		return // the head has the status, if there is one
+		return // any gRPC status is in the headers
 	}
 	if web, text := classifyContentType(contentType); x.Response.Status == http.StatusOK &&
 		(message.IsGRPC(contentType) || web && !text) {
@@ -111,17 +118,19 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 	x.AddBodyFilter(discardBody{})
 }
 
-// refuse is the answer to a request whose body is no base64.
+// invalidBase64Reply returns the local reply for a request whose body is not
+// valid base64.
 func invalidBase64Reply(details string) error {
 	return &filter.Reply{Status: http.StatusBadRequest, Body: "Bad gRPC-web request, invalid base64 data.",
 		Details: details,
 		Cause:   failures.BadRequest, Reason: "the request body is not valid base64"}
 }
 
-// nothing is a body that nobody gets.
+// discardBody is a [filter.BodyFilter] that discards a message's body and
+// trailers.
 type discardBody struct{}
 
-// Data drops everything.
+// Data discards the chunk and the trailers.
 func (discardBody) Data(_ []byte, trailers *header.Fields) ([]byte, error) {
 	if trailers != nil {
 		trailers.Reset()

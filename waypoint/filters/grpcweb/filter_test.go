@@ -28,7 +28,8 @@ func startCall(t *testing.T, contentType string) (filter.HTTP, *filter.Exchange)
 	return f, x
 }
 
-// answers shows the filter an answer that has a body.
+// runResponse passes response headers with the given status and content type
+// through f and returns the resulting headers.
 func runResponse(f filter.HTTP, x *filter.Exchange, status int, contentType string) *header.Fields {
 	x.Response = &message.Head{Status: status}
 	x.Response.Fields.Append("content-type", contentType)
@@ -100,7 +101,9 @@ func TestInvalidBase64IsRejected(t *testing.T) {
 	}
 }
 
-// An error page becomes a grpc-message; a head that is all of the answer stays.
+// TestNonGRPCResponseBecomesStatus verifies that an error page becomes a
+// grpc-message header, and that no status is added to a response without a
+// body.
 func TestNonGRPCResponseBecomesStatus(t *testing.T) {
 	f, x := startCall(t, "application/grpc-web")
 	CallbacksOf(x).BodyFilters, CallbacksOf(x).Body = nil, []byte("100 % überlastet")

@@ -1,22 +1,31 @@
-// Package headermutation adds, overwrites and removes headers.
+// Package headermutation implements Envoy's header mutation filter, which adds,
+// overwrites and removes request and response headers. Mutations are applied in
+// order.
 //
-// What it does: applies a list of mutations to the request's head on its way in, and another to the response's head on its way
-// out, one after the other.
+// The filter is configured by
+// envoy.extensions.filters.http.header_mutation.v3.HeaderMutation. It supports
+// request_mutations and response_mutations with remove, remove_on_match and
+// append, including append_action and keep_empty_value. istiod sends the filter
+// as istio.waypoint.xfcc_client_identity to identify the client in
+// x-forwarded-client-cert.
 //
-// Configured by: envoy.extensions.filters.http.header_mutation.v3.HeaderMutation (mutations: request_mutations,
-// response_mutations; remove, remove_on_match, append with append_action and keep_empty_value), and HeaderMutationPerRoute: the mutations of route, virtual host and route
-// configuration follow the filter's own, in this order, or with most_specific_header_mutations_wins in the reverse. istiod sends it as
-// istio.waypoint.xfcc_client_identity, to name the client in x-forwarded-client-cert.
+// The mutations of HeaderMutationPerRoute run after the filter's mutations, in
+// the order route, virtual host, route configuration. With
+// most_specific_header_mutations_wins, that order is reversed.
 //
-// Refuses: query_parameter_mutations, trailer mutations, formatters; names that begin
-// with ":" and host, which policy and routes have been or will be decided by; and fields that frame the message or belong to
-// the connection (content-length, transfer-encoding, connection, te, …), with which a backend may see two requests in one.
-// Envoy allows all of these. remove_on_match passes over such names.
+// The proxy fails closed on the following, although Envoy allows them:
+//   - query_parameter_mutations, trailer mutations and formatters
+//   - mutations of pseudo-headers and host, on which policy and routing
+//     decisions depend
+//   - mutations of framing and hop-by-hop headers such as content-length,
+//     transfer-encoding, connection and te, which could make an upstream read
+//     one request as two
 //
-// Writes: headers. Where an overwriting mutation has no value to write, or one that cannot be sent, it removes the header: a
-// backend that trusts the header would otherwise read the client's own. Envoy leaves that in place.
+// The remove_on_match action skips such headers.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// If an overwriting mutation has no value, or has a value that cannot be sent,
+// the filter removes the header. Envoy leaves the header in place, so an
+// upstream that trusts the header would read the client's value.
 package headermutation
 
 import (
@@ -38,10 +47,13 @@ import (
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 )
 
-// HTTP returns the compiler.
+// HTTP returns the filter's compiler. The options o apply to the format strings
+// in header values.
 func HTTP(o format.Options) filter.Compiler[filter.HTTP] {
 	o.OmitEmpty = true // as in Envoy
-	o.Report = nil     // an identity that is silently empty is worse than a chain that is refused
+	// An unknown format operator must be an error, because failing closed is
+	// better than silently sending an empty identity.
+	o.Report = nil
 	out := filter.NewCompiler(func(name filter.Named, c *mutationv3.HeaderMutation) (filter.HTTP, error) {
 		compiled, err := compileMutations(c.GetMutations(), o)
 		return &httpFilter{
@@ -53,7 +65,8 @@ func HTTP(o format.Options) filter.Compiler[filter.HTTP] {
 	})
 }
 
-// mutations are those of the filter, or of one level of the routes.
+// mutations holds the header mutations of the filter or of one level of the
+// route configuration.
 type mutations struct{ request, response []mutation }
 
 func compileMutations(m *mutationv3.Mutations, o format.Options) (*mutations, error) {
@@ -79,10 +92,11 @@ func compileMutations(m *mutationv3.Mutations, o format.Options) (*mutations, er
 	return &mutations{request, response}, err
 }
 
-// mutation is one step. Without a value it removes.
+// A mutation is one change to the headers. If Value is nil, the mutation
+// removes headers.
 type mutation struct {
 	route.HeaderAdd
-	removeMatcher *route.NameMatcher // in the place of Name
+	removeMatcher *route.NameMatcher // if set, replaces Name
 }
 
 func compileMutation(c *rulesv3.HeaderMutation, o format.Options) (mutation, error) {
@@ -99,7 +113,7 @@ func compileMutation(c *rulesv3.HeaderMutation, o format.Options) (mutation, err
 		if err := checkMutable(m.Name); err != nil {
 			return m, wrapError("append.header", m.Name, err)
 		}
-		if a.Append.GetAppend() != nil { //nolint:staticcheck // deprecated, and not to be passed over
+		if a.Append.GetAppend() != nil { //nolint:staticcheck // deprecated, but must not be ignored
 			return m, errors.New("append.append: not supported; use append_action")
 		}
 		text := a.Append.GetHeader().GetValue()
@@ -123,7 +137,7 @@ func wrapError(field, name string, err error) error {
 	return fmt.Errorf("%s %q: %w", field, name, err)
 }
 
-// mutable refuses the headers that are not a filter's to change.
+// checkMutable returns an error if the filter must not change the named header.
 func checkMutable(name string) error {
 	switch {
 	case name == "" || name[0] == ':':
@@ -136,7 +150,8 @@ func checkMutable(name string) error {
 	return nil
 }
 
-// apply changes a head.
+// applyMutations applies steps to the headers h in order. Format strings read
+// their values from r.
 func applyMutations(steps []mutation, h *header.Fields, r *telemetry.Record) {
 	for i := range steps {
 		m := &steps[i]
@@ -168,7 +183,8 @@ type httpFilter struct {
 	mostSpecificWins bool // most_specific_header_mutations_wins
 }
 
-// ofRoute returns the mutations of all levels of the request's route, in the order in which they follow the filter's own.
+// routeMutations returns the per-route configurations at all levels of the
+// request's route, in the order in which they run after the filter's mutations.
 func (f *httpFilter) routeMutations(x *filter.Exchange) []any {
 	all := route.FilterConfigs(x, f.Name())
 	if !f.mostSpecificWins {
@@ -177,35 +193,37 @@ func (f *httpFilter) routeMutations(x *filter.Exchange) []any {
 	return all
 }
 
-// Request changes the request's head.
+// Request applies the request mutations of the filter and of the route.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
-	levels := f.routeMutations(x) // by the head as it is now
+	levels := f.routeMutations(x) // route before the headers change
 	if levels != nil {
-		x.SetLocal(f, levels) // for the answer, wherever later filters lead the request
+		// The response uses the same levels, even if a later filter reroutes
+		// the request.
+		x.SetLocal(f, levels)
 	}
 	applyMutations(f.filterMutations.request, &x.Request.Fields, x.Record)
 	for _, l := range levels {
-		if m, ok := l.(*mutations); ok { // or a level that only turns the filter on or off
+		if m, ok := l.(*mutations); ok { // some levels only toggle the filter
 			applyMutations(m.request, &x.Request.Fields, x.Record)
 		}
 	}
 	return filter.Continue
 }
 
-// Response changes the response's head.
+// Response applies the response mutations of the filter and of the route.
 func (f *httpFilter) Response(x *filter.Exchange) {
 	levels, _ := x.Local(f).([]any)
 	f.mutateResponse(x, levels)
 }
 
-// ResponseAlone implements [filter.Bystander].
+// OnLocalReply implements [filter.LocalReplyObserver].
 func (f *httpFilter) OnLocalReply(x *filter.Exchange) { f.mutateResponse(x, f.routeMutations(x)) }
 
 func (f *httpFilter) mutateResponse(x *filter.Exchange, levels []any) {
 	if len(f.filterMutations.response) == 0 && levels == nil {
 		return
 	}
-	x.Record.ResponseHeaders = x.Response // for %RESP(…)%
+	x.Record.ResponseHeaders = x.Response // for %RESP(...)%
 	applyMutations(f.filterMutations.response, &x.Response.Fields, x.Record)
 	for _, l := range levels {
 		if m, ok := l.(*mutations); ok {

@@ -29,7 +29,8 @@ func headerLines(f *header.Fields) (out []string) {
 	return out
 }
 
-// What istiod sends for ambient.istio.io/xfcc-include-client-identity.
+// xfccMutations is the configuration that istiod sends for
+// ambient.istio.io/xfcc-include-client-identity.
 const xfccMutations = `{"request_mutations":[{"append":{"append_action":"OVERWRITE_IF_EXISTS_OR_ADD","header":{"key":"x-forwarded-client-cert",
 	"value":"By=%FILTER_STATE(io.istio.local_principal:PLAIN)%;URI=%FILTER_STATE(io.istio.peer_principal:PLAIN)%"}}}]}`
 
@@ -54,7 +55,7 @@ func TestAppendActions(t *testing.T) {
 	for _, c := range []struct {
 		action, value string
 		keepEmpty     bool
-		before, after string // values of x-a, separated by commas; "-" is none
+		before, after string // comma-separated x-a values, "-" if absent
 	}{
 		{"APPEND_IF_EXISTS_OR_ADD", "v", false, "-", "v"},
 		{"APPEND_IF_EXISTS_OR_ADD", "v", false, "1", "1,v"},

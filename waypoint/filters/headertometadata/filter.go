@@ -1,15 +1,19 @@
-// Package headertometadata writes what headers and cookies say into a request's metadata, by which routes choose subsets and policies decide.
+// Package headertometadata implements Envoy's header-to-metadata filter, which
+// copies header and cookie values to a request's dynamic metadata. Routes use
+// that metadata to select subsets, and policies can match on it.
 //
-// What it does: goes through its rules in order, for the request's head and for the answer's. A rule writes a value where the header is there, and another where it
-// is missing. The lines of a header count as one, joined with commas.
+// The filter applies its rules in order to the request headers and to the
+// response headers. A rule can write one value if the header is present and
+// another if it is missing, and can remove the header. Repeated headers are
+// joined with commas. Values go to the namespace
+// envoy.filters.http.header_to_metadata, unless the rule names another.
 //
-// Configured by: envoy.extensions.filters.http.header_to_metadata.v3.Config, at the filter and at routes in its place: all fields. stat_prefix has no effect: there are
-// no counters.
-// Refuses: rules that Envoy refuses (neither a header nor a cookie, nothing to do, value beside regex_value_rewrite).
-//
-// Writes: metadata, under the filter's own namespace envoy.filters.http.header_to_metadata unless the rule names another; takes off headers that a rule removes.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// The filter is configured by
+// envoy.extensions.filters.http.header_to_metadata.v3.Config, and a route can
+// replace that configuration. All fields are supported, but stat_prefix has no
+// effect because the filter has no counters. The proxy fails closed on rules
+// that Envoy rejects, such as a rule with neither a header nor a cookie, with
+// no action, or with both value and regex_value_rewrite.
 package headertometadata
 
 import (
@@ -32,16 +36,19 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/xdsvalue"
 )
 
-// namespace is where values go of rules that name none (Envoy's name of the filter, whatever the chain calls it).
+// defaultNamespace is the metadata namespace for rules that specify none. It is
+// Envoy's canonical name for the filter, regardless of the filter's name in the
+// chain.
 const defaultNamespace = "envoy.filters.http.header_to_metadata"
 
-// maxValue is the longest value that is written, in bytes. It is Envoy's.
+// maxValueLen is the length, in bytes, from which a value is no longer written
+// to the metadata. Envoy uses the same limit.
 const maxValueLen = 8 << 10
 
-// HTTP returns the compiler.
+// HTTP returns the filter's compiler.
 func HTTP() filter.Compiler[filter.HTTP] {
 	out := filter.NewCompiler(func(name filter.Named, c *configv3.Config) (filter.HTTP, error) {
-		r, err := compile(c) // it may have no rules, and leave them to routes
+		r, err := compile(c) // the rules may all be per route
 		return &httpFilter{Named: name, rules: r}, err
 	})
 	return filter.WithPerRoute(out, func(c *configv3.Config) (any, error) {
@@ -56,14 +63,15 @@ type rules struct{ request, response []rule }
 
 type rule struct {
 	header, cookie       string
-	onPresent, onMissing *metadataEntry // nil: nothing is written
+	onPresent, onMissing *metadataEntry // if nil, nothing is written
 	remove               bool
 }
 
-// entry is what is written.
+// A metadataEntry specifies the metadata key that a rule writes and how its
+// value is computed.
 type metadataEntry struct {
 	namespace, key string
-	value          string // in place of the header's; "" for that
+	value          string // if set, replaces the header's value
 	valueType      configv3.Config_ValueType
 	isBase64       bool
 	rewrite        *regexp.Regexp
@@ -101,7 +109,7 @@ func compileRule(c *configv3.Config_Rule) (rule, error) {
 
 func compileEntry(c *configv3.Config_KeyValuePair) (*metadataEntry, error) {
 	if c == nil {
-		return nil, nil //nolint:nilnil // nothing is written
+		return nil, nil //nolint:nilnil // the rule writes nothing in this case
 	}
 	e := &metadataEntry{
 		key: c.GetKey(), value: c.GetValue(), valueType: c.GetType(), isBase64: c.GetEncode() == configv3.Config_BASE64,
@@ -117,7 +125,7 @@ func compileEntry(c *configv3.Config_KeyValuePair) (*metadataEntry, error) {
 		}
 		var ok bool
 		if e.substitution, ok = route.ConvertSubstitution(rewrite.GetSubstitution(), e.rewrite.NumSubexp()); !ok {
-			e.rewrite = nil // Envoy takes it, and RE2 then replaces nothing
+			e.rewrite = nil // Envoy accepts it but replaces nothing
 		}
 	}
 	return e, nil
@@ -137,7 +145,7 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 	applyRules(filter.PerRouteOr(x, f.Name(), f.rules).response, x.Response, &x.Metadata)
 }
 
-// ResponseAlone implements [filter.Bystander].
+// OnLocalReply implements [filter.LocalReplyObserver].
 func (f *httpFilter) OnLocalReply(x *filter.Exchange) { f.Response(x) }
 
 func applyRules(all []rule, head *message.Head, metadata *filter.Metadata) {
@@ -164,7 +172,8 @@ func (r *rule) lookupValue(head *message.Head) (string, bool) {
 	return value, value != ""
 }
 
-// write writes a value. One that is empty, too long or not of its kind is left out.
+// write converts the header value and stores it in metadata. It skips a value
+// that is empty, too long or not valid for the entry's type.
 func (e *metadataEntry) write(value string, metadata *filter.Metadata) {
 	if e.value != "" {
 		value = e.value
@@ -196,7 +205,8 @@ func (e *metadataEntry) write(value string, metadata *filter.Metadata) {
 	}
 }
 
-// number reads one as C does: Go takes underscores, and hexadecimal digits only with an exponent.
+// parseNumber parses a floating-point number with C's syntax. Unlike Go, C
+// rejects underscores and accepts hexadecimal digits without an exponent.
 func parseNumber(text string) (float64, bool) {
 	text = strings.ToLower(strings.TrimSpace(text))
 	if strings.Contains(text, "0x") && !strings.Contains(text, "p") {

@@ -14,9 +14,9 @@ func TestRequestRules(t *testing.T) {
 	for _, c := range []struct {
 		name, rule string
 		headers    []string
-		namespace  string // "" is the filter's own
-		want       any    // of key k; nil: nothing
-		removed    bool   // the header does not go on
+		namespace  string // empty for the default namespace
+		want       any    // value of key k, or nil if unset
+		removed    bool   // the header is not forwarded
 	}{
 		{
 			name: "the header's value", rule: `{"header": "X-Version", "on_header_present": {"key": "k"}}`,
@@ -138,7 +138,8 @@ func TestInvalidRulesAreRejected(t *testing.T) {
 	}
 }
 
-// A filter may leave all rules to routes. A route that configures it has to have some.
+// TestRulesOnlyOnRoute verifies that the filter's configuration may have no
+// rules, whereas a per-route configuration must have at least one.
 func TestRulesOnlyOnRoute(t *testing.T) {
 	f := filtertest.MustCompile(t, HTTP(), "h2m", &configv3.Config{})
 	if _, err := HTTP().NewRoute(&configv3.Config{}); err == nil {

@@ -1,11 +1,15 @@
-// Package iptagging writes into a header which of the configured networks a client is in, for routes and endpoints that go by it.
+// Package iptagging implements Envoy's IP tagging filter, which reports in a
+// request header which of the configured networks contain the client's address.
+// Routes and upstreams can then act on that header.
 //
-// Configured by: envoy.extensions.filters.http.ip_tagging.v3.IPTagging, at the filter. Refuses: tags in a file, which would be one of Envoy's container.
+// The filter is configured by
+// envoy.extensions.filters.http.ip_tagging.v3.IPTagging and has no per-route
+// configuration. The proxy fails closed if the tags are in a file, because that
+// file exists only in Envoy's container.
 //
-// Writes: the names of the networks, joined with commas, into x-envoy-ip-tags or the header that ip_tag_header names; counters http.<prefix>.ip_tagging.<name>.hit, no_hit
-// and total.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// The filter joins the names of the matching tags with commas and writes them
+// to x-envoy-ip-tags, or to the header named by ip_tag_header. Its counters are
+// http.<prefix>.ip_tagging.<name>.hit, no_hit and total.
 package iptagging
 
 import (
@@ -21,7 +25,8 @@ import (
 	tagv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ip_tagging/v3"
 )
 
-// HTTP returns the compiler.
+// HTTP returns the filter's compiler. The filter registers its counters in
+// stats.
 func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
 	return filter.NewStatsCompiler(func(base string, name filter.Named, c *tagv3.IPTagging) (filter.HTTP, error) {
 		if c.GetIpTagsDatasource() != nil || len(c.GetIpTags()) == 0 {
@@ -68,7 +73,7 @@ type httpFilter struct {
 	filter.Named
 	requestType  tagv3.IPTagging_RequestType
 	header       string
-	appendTags   bool // to what is there
+	appendTags   bool // keep the header's existing value
 	tags         []ipTag
 	noHit, total *metrics.Counter
 }

@@ -1,12 +1,19 @@
-// Package jsontometadata writes what a JSON body says into a request's metadata, by which routes choose subsets and policies decide.
+// Package jsontometadata implements Envoy's JSON-to-metadata filter, which
+// copies values from a JSON body to a request's dynamic metadata. Routes use
+// that metadata to select subsets, and policies can match on it.
 //
-// What it does: waits for the whole body, of up to 1 MiB, and looks for the properties that its rules name. A request is then routed anew.
+// The filter buffers the whole body, up to the request's buffer limit (1 MiB by
+// default), and looks up the properties that its rules select. After it has
+// applied request rules, the request is routed again.
 //
-// Configured by: envoy.extensions.filters.http.json_to_metadata.v3.JsonToMetadata: all fields. Refuses: a rule without a value where it needs one.
+// The filter is configured by
+// envoy.extensions.filters.http.json_to_metadata.v3.JsonToMetadata, and all
+// fields are supported. The proxy fails closed on a rule that lacks a required
+// value.
 //
-// Writes: metadata, under the filter's own namespace envoy.filters.http.json_to_metadata unless the rule names another; counters json_to_metadata.rq.* and rs.*.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// Values go to the namespace envoy.filters.http.json_to_metadata, unless the
+// rule names another. The counters are json_to_metadata.rq.* and
+// json_to_metadata.rs.*.
 package jsontometadata
 
 import (
@@ -30,10 +37,13 @@ import (
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 )
 
-// namespace is where values go of rules that name none (Envoy's name of the filter, whatever the chain calls it).
+// defaultNamespace is the metadata namespace for rules that specify none. It is
+// Envoy's canonical name for the filter, regardless of the filter's name in the
+// chain.
 const defaultNamespace = "envoy.filters.http.json_to_metadata"
 
-// HTTP returns the compiler.
+// HTTP returns the filter's compiler. The filter registers its counters in
+// stats.
 func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
 	return filter.NewCompiler(func(name filter.Named, c *jsonv3.JsonToMetadata) (filter.HTTP, error) {
 		f := &httpFilter{Named: name}
@@ -51,12 +61,13 @@ func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
 	})
 }
 
-// side are the rules for one message; nil: there are none.
+// A ruleSet holds the rules and counters for either requests or responses. A
+// nil *ruleSet means that the direction has no rules.
 type ruleSet struct {
 	rules                 []rule
-	contentTypes          []string // content types
+	contentTypes          []string
 	contentTypeRegex      route.NameMatcher
-	allowEmptyContentType bool // one without a content type will do
+	allowEmptyContentType bool
 
 	success, mismatched, noBody, invalidJSON *metrics.Counter
 }
@@ -68,7 +79,7 @@ type rule struct {
 
 func compile(c *jsonv3.JsonToMetadata_MatchRules, stats *metrics.Stats, base string) (*ruleSet, error) {
 	if c == nil {
-		return nil, nil //nolint:nilnil // see side
+		return nil, nil //nolint:nilnil // a nil ruleSet has no rules
 	}
 	s := &ruleSet{
 		contentTypes: c.GetAllowContentTypes(), allowEmptyContentType: c.GetAllowEmptyContentType(),
@@ -123,11 +134,12 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 
 func (f *httpFilter) Response(x *filter.Exchange) {
 	if f.response != nil {
-		_ = f.response.apply(x, x.Response) // the exchange knows that the answer has broken off
+		_ = f.response.apply(x, x.Response) // the exchange handles a failed body read
 	}
 }
 
-// apply looks at the body of a message. An error means that it cannot be read.
+// apply evaluates the rules against the body of the message with headers h. It
+// returns an error only if the body cannot be read.
 func (s *ruleSet) apply(x *filter.Exchange, h *message.Head) error {
 	w := metadataBatch{target: &x.Metadata}
 	defer w.commit()
@@ -163,7 +175,9 @@ func (s *ruleSet) apply(x *filter.Exchange, h *message.Head) error {
 	return nil
 }
 
-// writes are the values for a message's metadata. They are written together: what was there before is what a rule may want to keep.
+// A metadataBatch collects the metadata writes for one message and applies them
+// together. Deferring the writes lets preserve_existing_metadata_value see only
+// the values that existed before the filter ran.
 type metadataBatch struct {
 	target  *filter.Metadata
 	pending []metadataWrite
@@ -186,8 +200,10 @@ func (w *metadataBatch) addForEachRule(rules []rule, selectEntry func(r *rule) *
 	}
 }
 
-// find looks for a rule's property, which has to be a text, a number or a boolean. One that has a value of its own only needs the object that the property would be
-// in, as in Envoy.
+// applyRule looks up the property that r selects in a JSON value and queues the
+// resulting write. The property must be a string, number or boolean. As in
+// Envoy, if on_present has a fixed value, only the property's parent object has
+// to exist.
 func (w *metadataBatch) applyRule(r *rule, in *structpb.Value) {
 	last := len(r.path) - 1
 	if isScalar(in) {
@@ -216,7 +232,8 @@ func isScalar(v *structpb.Value) bool {
 	return false
 }
 
-// add notes what an entry wants: its own value, or else the one that was found, as the entry's type.
+// add queues the write that e specifies. The value is e's fixed value if it has
+// one, and otherwise found, converted to e's type. e may be nil.
 func (w *metadataBatch) add(e *jsonv3.JsonToMetadata_KeyValuePair, found *structpb.Value) {
 	if e == nil {
 		return
@@ -235,7 +252,8 @@ func (w *metadataBatch) add(e *jsonv3.JsonToMetadata_KeyValuePair, found *struct
 	}
 }
 
-// as makes a value of another type, in the text that Envoy gives it; nil: it has none of that.
+// convertValue converts v to type t, formatting strings as Envoy does. It
+// returns nil if v cannot be converted.
 func convertValue(t jsonv3.JsonToMetadata_ValueType, v *structpb.Value) *structpb.Value {
 	switch k := v.GetKind().(type) {
 	case *structpb.Value_StringValue:

@@ -10,7 +10,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// A token that was seen before costs no memory, and neither does a request without one.
+// TestCachedTokensDoNotAllocate verifies that the filter does not allocate for
+// a request with a cached token or without a token.
 func TestCachedTokensDoNotAllocate(t *testing.T) {
 	w := newTestEnv(nil)
 	f := w.buildFilter(t, w.providerJSON(t, `,"claim_to_headers":[{"header_name":"x-sub","claim_name":"sub"}]`),

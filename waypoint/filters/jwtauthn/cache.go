@@ -11,18 +11,21 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
 )
 
-// memory is what outlives a configuration: fetched keys, and tokens that were verified.
+// sharedState holds the state that all JWT filters share and that outlives a
+// configuration: fetched keys and verified tokens.
 type sharedState struct {
 	clusters   *cluster.Manager
 	services   *callout.OutageTracker
 	tokenCache tokenCache
-	// providers counts those that were compiled.
+	// lastProviderID counts the compiled providers, and so gives each one a
+	// unique ID.
 	lastProviderID atomic.Uint64
 
 	fetchers filter.WeakCache[jwksSource, jwksFetcher]
 }
 
-// remote returns the keys of a source.
+// fetcherFor returns the shared JWKS fetcher for s, creating it if necessary.
+// With async_fetch, a new fetcher starts fetching immediately.
 func (m *sharedState) fetcherFor(s jwksSource) *jwksFetcher {
 	r, _ := m.fetchers.GetOrCreate(s, func() (*jwksFetcher, error) {
 		r := &jwksFetcher{jwksSource: s, clusters: m.clusters, services: m.services}
@@ -34,7 +37,8 @@ func (m *sharedState) fetcherFor(s jwksSource) *jwksFetcher {
 	return r
 }
 
-// later fetches keys after a while, if a filter still wants them.
+// scheduleFetch starts a fetch after the delay d, unless r has been garbage
+// collected by then because no filter uses it.
 func (r *jwksFetcher) scheduleFetch(d time.Duration) {
 	p := weak.Make(r)
 	time.AfterFunc(d, func() {
@@ -44,19 +48,24 @@ func (r *jwksFetcher) scheduleFetch(d time.Duration) {
 	})
 }
 
-// mostTokens bounds the memory of verified tokens, in bytes: some 2,000 tokens of the usual size.
+// maxTokenCacheBytes limits the size of the cache of verified tokens. It is
+// enough for about 2,000 tokens of typical size.
 const maxTokenCacheBytes = 8 << 20
 
-// tokens remembers verified tokens. There are two generations: when the young one has half of the bound, it becomes the old one, whose
-// tokens are forgotten unless somebody asks for them. The zero value is empty.
+// A tokenCache caches verified tokens in two generations. When the current
+// generation reaches half of maxTokenCacheBytes, it replaces the previous
+// generation. A token in the previous generation is therefore evicted unless it
+// is used again. The zero value is an empty cache.
 type tokenCache struct {
 	mu                sync.RWMutex
 	current, previous map[tokenCacheKey]*verifiedToken
-	currentSize       int // of the young ones
+	currentSize       int // in bytes
 }
 
 type tokenCacheKey struct {
-	providerID uint64 // its number: a pointer would keep configurations that are gone
+	// providerID is used instead of a pointer, which would keep old
+	// configurations alive.
+	providerID uint64
 	rawToken   string
 }
 

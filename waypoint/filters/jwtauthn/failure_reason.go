@@ -8,7 +8,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 )
 
-// why says for the log of failures what was wrong with a token, with what it says of itself. Nobody has verified that.
+// failureReason returns the cause and the explanation of status s for the
+// failure log. The explanation quotes claims of the token, which are
+// unverified.
 func (c *requestCheck) failureReason(s verifyStatus) (failures.Cause, string) {
 	if c.jwksFailure != "" && (s == statusFetchFailed || s == statusUnknownKey || s == statusVerificationFailed) {
 		return failures.TokenKeysMissing, strings.TrimSuffix(c.jwksFailure+"; "+c.describeIssuer(), "; ")
@@ -38,5 +40,6 @@ func (c *requestCheck) describeIssuer() string {
 }
 
 func formatUnixTime(seconds uint64) string {
-	return time.Unix(int64(min(seconds, 1<<40)), 0).UTC().Format(time.DateTime) + " UTC" //nolint:gosec // bounded
+	// Clamped, so it cannot overflow.
+	return time.Unix(int64(min(seconds, 1<<40)), 0).UTC().Format(time.DateTime) + " UTC"
 }

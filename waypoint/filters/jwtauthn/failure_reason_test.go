@@ -10,7 +10,9 @@ import (
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 )
 
-// What the log of failures says of a refused token: why, what the token says of itself, and that its keys could not be fetched where that is the cause.
+// TestFailureReason verifies the failure log's explanation of a rejected token.
+// It includes the status and the token's claims, or the JWKS fetch failure if
+// that was the cause.
 func TestFailureReason(t *testing.T) {
 	const unfetched = "istiod could not fetch the JWKS"
 	me := &registeredClaims{
@@ -35,7 +37,8 @@ func TestFailureReason(t *testing.T) {
 		{statusVerificationFailed, me, unfetched, `keys: istiod could not fetch the JWKS; issuer "me"`},
 		{statusUnknownKey, me, unfetched, `keys: istiod could not fetch the JWKS; issuer "me"`},
 		{statusFetchFailed, nil, unfetched, `keys: istiod could not fetch the JWKS`},
-		{statusExpired, me, unfetched, `Jwt is expired since 2020-09-13 12:26:41 UTC; issuer "me"`}, // another token, of a provider with keys
+		// A different token, whose provider has keys.
+		{statusExpired, me, unfetched, `Jwt is expired since 2020-09-13 12:26:41 UTC; issuer "me"`},
 	} {
 		cause, got := (&requestCheck{lastClaims: tt.about, jwksFailure: tt.unfetched}).failureReason(tt.status)
 		if cause == failures.TokenKeysMissing {
@@ -49,7 +52,8 @@ func TestFailureReason(t *testing.T) {
 	}
 }
 
-// Keys that istiod could not fetch are told at the start, and with each token that they refuse.
+// TestPlaceholderKeyIsReported verifies that a JWKS that istiod could not fetch
+// is reported when the filter is compiled, and again for each rejected token.
 func TestPlaceholderKeyIsReported(t *testing.T) {
 	w := newTestEnv(nil)
 	keys := `{\"keys\":[{\"e\":\"AQAB\",\"kty\":\"RSA\",\"n\":\"` +

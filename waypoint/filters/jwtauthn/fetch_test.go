@@ -27,21 +27,22 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/problems"
 )
 
-// scene is a world with a server of keys in memory, on a clock that the test moves.
+// A fetchSimulation is a test environment with an in-memory JWKS endpoint,
+// running in simulated time.
 type fetchSimulation struct {
 	*testEnv
 	clusters   *cluster.Manager
 	services   callout.OutageTracker
 	startTime  time.Time
-	authHeader string // a header with a token that the keys at first verify
+	authHeader string // header with a token valid for the initial keys
 
 	mu         sync.Mutex
-	status     int // 0: the server does not answer
+	status     int // 0 means that the server never responds
 	body       string
-	fetchTimes []time.Duration // when, since the scene began
+	fetchTimes []time.Duration // relative to startTime
 }
 
-// play runs a test in a scene.
+// runFetchSimulation runs test with a new fetchSimulation in simulated time.
 func runFetchSimulation(t *testing.T, test func(*testing.T, *fetchSimulation)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -58,7 +59,8 @@ func runFetchSimulation(t *testing.T, test func(*testing.T, *fetchSimulation)) {
 	})
 }
 
-// pushCluster makes the cluster of the server known. Its address is never dialled.
+// pushCluster configures a cluster with the given name for the JWKS endpoint.
+// The cluster's address is never really dialed.
 func (s *fetchSimulation) pushCluster(name string) {
 	const at, many = "127.0.0.1:1", 1 << 30
 	s.clusters.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{name: {
@@ -80,7 +82,8 @@ func (s *fetchSimulation) setResponse(status int, body string) {
 	s.status, s.body = status, body
 }
 
-// DialContext returns a connection on which the server answers one request.
+// DialContext returns an in-memory connection on which the JWKS endpoint serves
+// one request.
 func (s *fetchSimulation) DialContext(context.Context, string, string) (net.Conn, error) {
 	client, server := net.Pipe()
 	go func() {
@@ -101,13 +104,15 @@ func (s *fetchSimulation) DialContext(context.Context, string, string) (net.Conn
 	return client, nil
 }
 
-// at moves the clock to a time since the scene began, and waits for what happens then.
+// advanceTo advances the simulated clock to d after the start, and waits until
+// all work that is due has finished.
 func (s *fetchSimulation) advanceTo(d time.Duration) {
 	time.Sleep(time.Until(s.startTime.Add(d)))
 	synctest.Wait()
 }
 
-// fetches are the times at which the server was asked.
+// observedFetches returns the times at which the JWKS endpoint has received
+// requests.
 func (s *fetchSimulation) observedFetches() []time.Duration {
 	synctest.Wait()
 	s.mu.Lock()
@@ -131,7 +136,9 @@ func wantOutcome(t *testing.T, f filter.HTTP, header, want string) {
 
 const fetchFailedOutcome = "401 Jwks remote fetch is failed"
 
-// Keys are renewed five seconds before their end, or a tenth of their life if that is longer, but not in its first half.
+// TestKeyRenewalSchedule verifies that keys are renewed five seconds before
+// they expire, or a tenth of the cache duration before if that is longer. They
+// are never renewed in the first half of the cache duration.
 func TestKeyRenewalSchedule(t *testing.T) {
 	for fields, renewed := range map[string]time.Duration{
 		``:                         9 * time.Minute,
@@ -159,7 +166,8 @@ func TestKeyRenewalSchedule(t *testing.T) {
 	}
 }
 
-// Requests do not wait for a renewal. When the keys have expired they wait for five seconds at most.
+// TestRequestsWaitOnlyForExpiredKeys verifies that requests do not wait for a
+// renewal, and wait at most five seconds once the keys have expired.
 func TestRequestsWaitOnlyForExpiredKeys(t *testing.T) {
 	runFetchSimulation(t, func(t *testing.T, s *fetchSimulation) {
 		f := s.buildFilter(t, strings.Replace(remoteProviderJSON(`,"cache_duration":"100s"`), `"5s"`, `"0s"`, 1), "")
@@ -178,7 +186,9 @@ func TestRequestsWaitOnlyForExpiredKeys(t *testing.T) {
 	})
 }
 
-// After a fetch that failed, the server is left alone for a second. It is a problem until it answers again.
+// TestJWKSEndpointFailure verifies that no fetch starts for one second after a
+// failed fetch, and that the failure is listed as a problem until the endpoint
+// recovers.
 func TestJWKSEndpointFailure(t *testing.T) {
 	for status, want := range map[int]string{
 		http.StatusNotFound: "HTTP status 404",
@@ -211,7 +221,8 @@ func TestJWKSEndpointFailure(t *testing.T) {
 	}
 }
 
-// Only a fetch that failed is followed by a pause.
+// TestShortLivedKeysRefetchWithoutDelay verifies that the refetch delay applies
+// only after a failed fetch.
 func TestShortLivedKeysRefetchWithoutDelay(t *testing.T) {
 	runFetchSimulation(t, func(t *testing.T, s *fetchSimulation) {
 		f := s.buildFilter(t, remoteProviderJSON(`,"cache_duration":"0.1s"`), "")
@@ -222,7 +233,9 @@ func TestShortLivedKeysRefetchWithoutDelay(t *testing.T) {
 	})
 }
 
-// In the background a fetch that failed is repeated after failed_refetch_duration. Nobody has asked for it, so it is not counted.
+// TestFailedAsyncFetchIsRepeated verifies that a failed background fetch is
+// repeated after failed_refetch_duration. Such fetches are not counted, because
+// no request triggered them.
 func TestFailedAsyncFetchIsRepeated(t *testing.T) {
 	runFetchSimulation(t, func(t *testing.T, s *fetchSimulation) {
 		s.setResponse(http.StatusNotFound, "")
@@ -237,7 +250,9 @@ func TestFailedAsyncFetchIsRepeated(t *testing.T) {
 	})
 }
 
-// The cluster of the server may come a moment after the filter. That is a problem only if a request needed it, and no reason for a pause.
+// TestJWKSClusterArrivesAfterFilter verifies the handling of a JWKS cluster
+// that arrives shortly after the filter. The missing cluster is a problem only
+// if a request needed it, and it does not delay the next fetch.
 func TestJWKSClusterArrivesAfterFilter(t *testing.T) {
 	for fields, want := range map[string]int{``: 1, `,"async_fetch":{}`: 0} {
 		runFetchSimulation(t, func(t *testing.T, s *fetchSimulation) {
@@ -254,7 +269,8 @@ func TestJWKSClusterArrivesAfterFilter(t *testing.T) {
 	}
 }
 
-// Each wait between retries may be twice as long as the one before, up to max_interval. Retries end with a success, or with the timeout.
+// TestFetchRetryBackoff verifies that the maximum delay between retries doubles
+// up to max_interval, and that retries stop on success or at the timeout.
 func TestFetchRetryBackoff(t *testing.T) {
 	const policy = `,"retry_policy":{"num_retries":100,"retry_back_off":{"base_interval":"0.001s","max_interval":"0.032s"}}`
 	runFetchSimulation(t, func(t *testing.T, s *fetchSimulation) {
@@ -287,7 +303,9 @@ func TestFetchRetryBackoff(t *testing.T) {
 	})
 }
 
-// Only a token of an unknown key has keys fetched early, and only keys that are ten seconds old.
+// TestUnknownKeyRefetchIsRateLimited verifies that keys are fetched early only
+// for a token with an unknown key, and only if they are at least ten seconds
+// old.
 func TestUnknownKeyRefetchIsRateLimited(t *testing.T) {
 	runFetchSimulation(t, func(t *testing.T, s *fetchSimulation) {
 		f, unknown := s.buildFilter(t, remoteProviderJSON(""), ""), "401 "+statusUnknownKey.String()
@@ -303,24 +321,29 @@ func TestUnknownKeyRefetchIsRateLimited(t *testing.T) {
 			"401 "+statusVerificationFailed.String())
 		s.advanceTo(30 * time.Second)
 		s.setResponse(http.StatusNotFound, "")
-		wantOutcome(t, f, rotated, unknown) // the keys that are there still hold
+		wantOutcome(t, f, rotated, unknown) // the existing keys stay valid
 
 		s.advanceTo(40 * time.Second)
 		s.setResponse(http.StatusOK, s.jwksJSON(t, "HS256", "HS384"))
 		wantOutcome(t, f, rotated, "")
-		for range 2 { // verified anew with the other keys, and remembered again
+		// The token is verified again with the new keys, and is then cached
+		// again.
+		for range 2 {
 			wantOutcome(t, f, s.authHeader, "")
 		}
 
 		s.advanceTo(50 * time.Second)
 		s.setResponse(http.StatusOK, s.jwksJSON(t, "HS256", "HS512"))
 		forged := testIssuer{"HS512": make([]byte, 64)}.sign(t, "HS512", `{"iss":"me"}`)
-		wantOutcome(t, f, bearerHeader(forged), "401 "+statusVerificationFailed.String()) // to name a new key is not enough
+		// Naming a new key is not enough.
+		wantOutcome(t, f, bearerHeader(forged), "401 "+statusVerificationFailed.String())
 		s.wantFetchTimes(t, "[0s 10s 30s 40s 50s]")
 	})
 }
 
-// A client that leaves while keys are fetched gets no answer, and its other tokens are not looked at.
+// TestClientDisconnectDuringFetch verifies that a client that disconnects
+// during a JWKS fetch gets no response, and that its remaining tokens are not
+// checked.
 func TestClientDisconnectDuringFetch(t *testing.T) {
 	for _, requires := range []string{
 		`{"provider_name":"p"}`, `{"allow_missing_or_failed":{}}`,
@@ -346,7 +369,7 @@ func TestClientDisconnectDuringFetch(t *testing.T) {
 					t.Errorf("%s: %v", requires, a)
 				}
 				wantCounters(t, s.stats, want)
-				s.advanceTo(2 * time.Minute) // the fetch goes on until its timeout
+				s.advanceTo(2 * time.Minute) // the fetch continues until its timeout
 			})
 		}
 	}

@@ -1,20 +1,40 @@
-// Package jwtauthn verifies JSON Web Tokens: Istio's RequestAuthentication.
+// Package jwtauthn implements Envoy's JWT authentication filter, which Istio
+// uses for RequestAuthentication.
 //
-// What it does: the first rule that matches a request, or its route, says which providers' tokens it must have. A token must come from
-// where its provider looks, be signed by one of the provider's keys, be of its issuer and for its audience, and be good now. A request
-// that doesn't have what is required is answered with 401, or 403 if the token is for others. What a good token says becomes headers, and
-// metadata that policies, routes and logs read.
+// The request's route, or else the first rule that matches the request,
+// determines which providers' tokens are required. A token must be in one of
+// its provider's locations and be signed by one of the provider's keys. It must
+// also have the provider's issuer and audience, and be valid at the time of the
+// request. A request that does not meet the requirement gets status 401, or 403
+// if the token has the wrong audience. The claims of a valid token are copied
+// to headers, and to metadata that policies, routes and logs can read.
 //
-// Configured by: envoy.extensions.filters.http.jwt_authn.v3.JwtAuthentication, and PerRouteConfig at routes. Keys are inline, or fetched
-// over a cluster of the configuration (remote.go). Verified tokens are remembered within a bound of the process (memory.go), whatever
-// jwt_cache_config says: their times are looked at each time, and they are forgotten with the key that signed them.
+// # Configuration
 //
-// Refuses: extract_only_without_validation; keys in files; path_match_policy in rules.
+// The filter is configured by
+// envoy.extensions.filters.http.jwt_authn.v3.JwtAuthentication, and by
+// PerRouteConfig on routes. Keys are inline or are fetched through a configured
+// cluster (see remote.go).
 //
-// Writes: metadata envoy.filters.http.jwt_authn, under the names that providers choose; headers with the payload or with claims, which
-// clients can't set; answers with www-authenticate and details jwt_authn_access_denied{…}; counters http.<prefix>.jwt_authn.*.
+// Verified tokens are kept in a size-limited, process-wide cache (see
+// cache.go), regardless of jwt_cache_config. The time claims of a cached token
+// are checked on every use, and the token is verified again when its provider's
+// keys change.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// The filter fails closed if the configuration uses
+// extract_only_without_validation, keys in files, or path_match_policy in
+// rules.
+//
+// # Output
+//
+// The filter produces:
+//   - Dynamic metadata in envoy.filters.http.jwt_authn, under the keys that the
+//     providers specify.
+//   - Request headers with the payload or with individual claims. Clients
+//     cannot set these headers.
+//   - Local replies with a www-authenticate header and the response code
+//     details jwt_authn_access_denied{...}.
+//   - The counters http.<prefix>.jwt_authn.*.
 package jwtauthn
 
 import (
@@ -36,10 +56,12 @@ import (
 	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
 )
 
-// namespace is the metadata's, whatever the filter is called.
+// metadataNamespace is the namespace of the filter's dynamic metadata,
+// regardless of the filter's configured name.
 const metadataNamespace = "envoy.filters.http.jwt_authn"
 
-// HTTP returns the compiler. All filters that it makes share fetched keys and the memory for verified tokens.
+// HTTP returns the compiler for the JWT authentication filter. All filters that
+// it creates share fetched keys and the cache of verified tokens.
 func HTTP(o deps.Deps) filter.Compiler[filter.HTTP] {
 	m := &sharedState{clusters: o.Clusters, services: o.Services}
 	out := filter.NewStatsCompiler(
@@ -61,26 +83,27 @@ type httpFilter struct {
 	counters *filterCounters
 
 	providers     map[string]*provider
-	soleProvider  *provider      // the only one; nil: there are several
-	locations     tokenLocations // of all providers
-	outputHeaders []string       // the headers that their tokens fill
+	soleProvider  *provider      // nil unless there is exactly one provider
+	locations     tokenLocations // token locations of all providers
+	outputHeaders []string       // headers that are set from tokens
 
 	rules                []requirementRule
 	requirementsByName   map[string]*requirement // requirement_map
-	requirementNames     string                  // of these
+	requirementNames     string                  // sorted and comma-separated, for errors
 	requirementsByState  map[string]*requirement // filter_state_rules
-	filterStateKey       string                  // the filter state that chooses one of them
+	filterStateKey       string                  // selects an entry of requirementsByState
 	bypassPreflight      bool
 	stripFailureResponse bool // strip_failure_response
 }
 
-// rule is a compiled RequirementRule.
+// A requirementRule is a compiled RequirementRule.
 type requirementRule struct {
 	match    *route.Match
 	requires *requirement
 }
 
-// perRoute is a PerRouteConfig: the name of a requirement, "" for none.
+// A routeRequirement is a compiled PerRouteConfig. It is the name of a
+// requirement, or empty if the route requires no token.
 type routeRequirement string
 
 func compileFilter(
@@ -166,23 +189,29 @@ func (f *httpFilter) compileRule(field string, c *jwtv3.RequirementRule) error {
 	return nil
 }
 
-// check is the look at one request.
+// A requestCheck holds the state of the JWT verification of one request.
 type requestCheck struct {
 	exchange      *filter.Exchange
 	filter        *httpFilter
 	now           time.Time
-	clientAborted bool              // the client gave up while keys were fetched
-	lastClaims    *registeredClaims // of the token that was looked at last; nil: none could be read
-	// unfetched is why there are no keys for it; "": there are.
+	clientAborted bool // the client disconnected during a JWKS fetch
+	// lastClaims holds the unverified claims of the most recently checked
+	// token. It is nil if no token could be parsed.
+	lastClaims *registeredClaims
+	// jwksFailure describes why the keys for a token could not be fetched. It
+	// is empty if keys were available.
 	jwksFailure string
-	// invalid is the header that a good token fills with what can't be sent; "": there is none.
+	// invalidHeader is the name of a header that cannot be set because a claim
+	// of a valid token is not a legal header value. It is empty if there is no
+	// such header.
 	invalidHeader string
 }
 
-// Request looks for the tokens that the request must have.
+// Request verifies the tokens that the request is required to have, and sends a
+// local reply if the requirement is not met.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	f.removeOutputHeaders(x)
-	if f.bypassPreflight && isPreflight(x.Request) { // browsers send no tokens with it
+	if f.bypassPreflight && isPreflight(x.Request) { // browsers send no token in a preflight
 		f.counters.preflightBypassed.Inc()
 		f.counters.allowed.Inc()
 		return filter.Continue
@@ -202,8 +231,11 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		f.counters.allowed.Inc()
 		return filter.Continue
 	}
-	c := &requestCheck{exchange: x, filter: f, now: x.Record.Start} // a request that is looked at again later has the token that it had
-	path := x.Request.Path                                          // tokens may be taken out of it
+	// Use the request's start time, so that checking the request again later
+	// gives the same result.
+	c := &requestCheck{exchange: x, filter: f, now: x.Record.Start}
+	// Saved before tokens are removed from it.
+	path := x.Request.Path
 	switch s := r.evaluate(c); {
 	case c.clientAborted:
 		return filter.Abandon
@@ -220,7 +252,10 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	return filter.Continue
 }
 
-// required finds the requirement for a request: that of its route, of the first rule that matches, or of its filter state. nil: none.
+// findRequirement returns the requirement for the request, or nil if there is
+// none. It checks the route's configuration, then the rules in order, and then
+// the filter state. It returns an error if the route names an unknown
+// requirement.
 func (f *httpFilter) findRequirement(x *filter.Exchange) (*requirement, error) {
 	if name, ok := x.PerRoute(f.Name()).(routeRequirement); ok {
 		if name == "" {
@@ -229,7 +264,7 @@ func (f *httpFilter) findRequirement(x *filter.Exchange) (*requirement, error) {
 		r := f.requirementsByName[string(name)]
 		if r == nil {
 			return nil, fmt.Errorf("Wrong requirement_name: %s. It should be one of [%s]", name,
-				f.requirementNames) //nolint:staticcheck // Envoy's text
+				f.requirementNames) //nolint:staticcheck // same message as Envoy
 		}
 		return r, nil
 	}
@@ -246,8 +281,9 @@ func (f *httpFilter) findRequirement(x *filter.Exchange) (*requirement, error) {
 	return nil, nil
 }
 
-// removeOutputs removes the headers that only tokens fill, even where the route wants no token. The route is chosen anew without them: it may
-// be for those whose token has a claim.
+// removeOutputHeaders removes the request headers that only tokens may set,
+// even if the route requires no token. If any were present, it clears the
+// route, which may have been selected by a forged claim header.
 func (f *httpFilter) removeOutputHeaders(x *filter.Exchange) {
 	fields := &x.Request.Fields
 	before := fields.Len()
@@ -268,7 +304,9 @@ func isPreflight(h *message.Head) bool {
 	return origin != "" && method != ""
 }
 
-// refusal is Envoy's answer.
+// rejectionReply returns Envoy's local reply for a request that failed
+// authentication with status s. path is the request's path before any tokens
+// were removed from it.
 func (f *httpFilter) rejectionReply(h *message.Head, path string, s verifyStatus) filter.Reply {
 	r := filter.Reply{Status: http.StatusUnauthorized, Details: responseCodeDetails(s.String())}
 	if s == statusWrongAudience {
@@ -286,7 +324,8 @@ func (f *httpFilter) rejectionReply(h *message.Head, path string, s verifyStatus
 	return r
 }
 
-// unsendable is Envoy's answer where a claim has a line break or the like, and a header should have it.
+// invalidHeaderReply returns Envoy's local reply for a claim that cannot be
+// copied to header, for example because it contains a line break.
 func invalidHeaderReply(header string) filter.Reply {
 	return filter.Reply{
 		Status: http.StatusServiceUnavailable, Body: "invalid header value for: " + header,
@@ -296,10 +335,13 @@ func invalidHeaderReply(header string) filter.Reply {
 	}
 }
 
-// longestPath is how much of the path a client is told.
+// maxRealmPathLen is the maximum number of bytes of the request path that
+// appear in the www-authenticate realm.
 const maxRealmPathLen = 256
 
-// realm is what the client asked for. It can't end the quoted text that it stands in.
+// challengeRealm returns the URL that the client originally requested, for use
+// as the www-authenticate realm. Quotes and backslashes are escaped, so that
+// the value cannot terminate the quoted string.
 func challengeRealm(h *message.Head, path string) string {
 	if original, ok := h.Get("x-envoy-original-path"); ok {
 		path = original
@@ -313,7 +355,7 @@ func responseCodeDetails(text string) string {
 	return "jwt_authn_access_denied{" + strings.ReplaceAll(text, " ", "_") + "}"
 }
 
-// counts are Envoy's counters of the filter.
+// filterCounters holds the filter's Envoy-compatible counters.
 type filterCounters struct {
 	allowed, denied, preflightBypassed, fetchSuccesses, fetchFailures, cacheHits,
 	cacheMisses *metrics.Counter
@@ -328,7 +370,8 @@ func newFilterCounters(stats *metrics.Stats, base string) *filterCounters {
 	}
 }
 
-// fetched counts a fetch of keys; one that no request asked for has no counter.
+// recordFetch counts a JWKS fetch that ended with err. c is nil for background
+// fetches, which are not counted.
 func (c *filterCounters) recordFetch(err error) {
 	switch {
 	case c == nil:

@@ -16,7 +16,9 @@ import (
 	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
 )
 
-// What istiod makes of a RequestAuthentication: no token passes, a good one says who the user is, any other is refused.
+// TestRequestAuthentication verifies the configuration that istiod generates
+// for a RequestAuthentication. A request without a token passes, a valid token
+// identifies the user, and an invalid token is rejected.
 func TestRequestAuthentication(t *testing.T) {
 	w := newTestEnv(nil)
 	f := w.buildFilter(t, w.providerJSON(t,
@@ -74,7 +76,7 @@ func TestAlgorithms(t *testing.T) {
 		if got := runFilter(f, New("GET", "/", bearerHeader(good))); got != "" {
 			t.Errorf("%s: %s", alg, got)
 		}
-		for at := range 3 { // a bit of each section
+		for at := range 3 { // flip one bit in each segment
 			parts := strings.Split(good, ".")
 			b, _ := base64.RawURLEncoding.DecodeString(parts[at])
 			b[len(b)/2] ^= 1
@@ -86,7 +88,8 @@ func TestAlgorithms(t *testing.T) {
 	}
 }
 
-// A key that everybody knows can't be used as a secret, and a token must be signed.
+// TestAlgorithmConfusionIsRejected verifies that a public key cannot be used as
+// an HMAC secret, and that unsigned tokens are rejected.
 func TestAlgorithmConfusionIsRejected(t *testing.T) {
 	w := newTestEnv(nil)
 	var plain map[string][]map[string]any
@@ -94,7 +97,7 @@ func TestAlgorithmConfusionIsRejected(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, k := range plain["keys"] {
-		delete(k, "alg") // so that a key says of itself only what it is
+		delete(k, "alg") // so that only the key type restricts the key
 		delete(k, "kid")
 	}
 	public, _ := json.Marshal(plain)
@@ -130,7 +133,8 @@ func TestAlgorithmConfusionIsRejected(t *testing.T) {
 	}
 }
 
-// Tokens that the provider doesn't want, or that are none.
+// TestInvalidTokensAreRejected verifies the response to malformed tokens and to
+// tokens that the provider does not accept.
 func TestInvalidTokensAreRejected(t *testing.T) {
 	w := newTestEnv(nil)
 	f := w.buildFilter(t, w.providerJSON(t,
@@ -154,7 +158,8 @@ func TestInvalidTokensAreRejected(t *testing.T) {
 			"401 Jwt verification fails",
 		},
 		{w.sign(t, "RS256", good+`,"nbf":`+unixTimeAfter(time.Hour)+`}`), "401 Jwt not yet valid"},
-		{w.sign(t, "RS256", good+`,"nbf":`+unixTimeAfter(30*time.Second)+`}`), ""}, // clocks may be a minute apart
+		// Within the default clock skew.
+		{w.sign(t, "RS256", good+`,"nbf":`+unixTimeAfter(30*time.Second)+`}`), ""},
 		{w.sign(t, "RS256", `{"iss":"me","aud":"shop","sub":"joe","exp":`+unixTimeAfter(-30*time.Second)+`}`), ""},
 		{
 			w.sign(t, "RS256", `{"iss":"me","aud":"shop","sub":"joe","exp":`+unixTimeAfter(-90*time.Second)+`}`),
@@ -187,7 +192,7 @@ func TestInvalidTokensAreRejected(t *testing.T) {
 		{raw(`{"alg":"RS256"}`, `{"aud":1}`), "401 Jwt payload [aud] field is not a string or string list"},
 		{raw(`{"alg":"RS256"}`, `{"aud":[1]}`), "401 Jwt payload [aud] field is not a string or string list"},
 	} {
-		for range 2 { // a token that was seen before is no better
+		for range 2 { // a second use must give the same result
 			if got := runFilter(f, New("GET", "/", bearerHeader(c.token))); got != c.want {
 				t.Errorf("%.60s: %q, want %q", c.token, got, c.want)
 			}
@@ -198,7 +203,8 @@ func TestInvalidTokensAreRejected(t *testing.T) {
 	}
 }
 
-// Where tokens are looked for.
+// TestTokenLocations verifies how tokens are extracted from default and custom
+// headers, query parameters and cookies.
 func TestTokenLocations(t *testing.T) {
 	w := newTestEnv(nil)
 	good, bad := w.sign(t, "RS256", `{"iss":"me"}`), w.sign(t, "ES256", `{"iss":"me"}`)
@@ -243,7 +249,8 @@ func TestTokenLocations(t *testing.T) {
 	}
 }
 
-// A backend does not see a token of the query, unless it is forwarded.
+// TestTokenIsRemovedFromQuery verifies that a token in the query does not reach
+// the backend if the provider does not forward tokens.
 func TestTokenIsRemovedFromQuery(t *testing.T) {
 	w := newTestEnv(nil)
 	f, token := w.buildFilter(t, w.providerJSON(t, ""), ""), w.sign(t, "RS256", `{"iss":"me"}`)
@@ -259,7 +266,8 @@ func TestTokenIsRemovedFromQuery(t *testing.T) {
 	}
 }
 
-// Which requests need which tokens.
+// TestRequirements verifies how rules, per-route configuration and filter state
+// determine the tokens that a request needs.
 func TestRequirements(t *testing.T) {
 	w := newTestEnv(nil)
 	keys, _ := json.Marshal(w.jwksJSON(t, "ES256"))
@@ -313,7 +321,7 @@ func TestRequirements(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, path := range []string{"/any", "/else"} { // whatever the rules say of it
+		for _, path := range []string{"/any", "/else"} { // the route overrides the rules
 			x := New("GET", path)
 			SetPerRoute(x, perRoute)
 			if got := runFilter(f, x); got != want {
@@ -323,7 +331,8 @@ func TestRequirements(t *testing.T) {
 	}
 }
 
-// What claims look like in headers.
+// TestClaimsInHeaders verifies how claims of each JSON type are formatted as
+// header values.
 func TestClaimsInHeaders(t *testing.T) {
 	w := newTestEnv(nil)
 	var to []string
@@ -354,7 +363,7 @@ func TestClaimsInHeaders(t *testing.T) {
 			t.Errorf("%s: %q, want %q", name, got, want)
 		}
 	}
-	for range 2 { // the second time the token is remembered
+	for range 2 { // the second request uses the cache
 		x = New("GET", "/", bearerHeader(w.sign(t, "RS256", `{"iss":"me","crlf":"a\r\nx-admin: 1"}`)))
 		if got := runFilter(f, x); got != "503 invalid header value for: x-crlf" {
 			t.Errorf("a line break: %q", got)
@@ -362,7 +371,8 @@ func TestClaimsInHeaders(t *testing.T) {
 	}
 }
 
-// What a filter can't do makes its chain refuse.
+// TestUnsupportedConfigIsRejected verifies that unsupported configuration fails
+// to compile, so that the filter chain fails closed.
 func TestUnsupportedConfigIsRejected(t *testing.T) {
 	w := newTestEnv(nil)
 	for config, want := range map[string]string{
@@ -379,7 +389,8 @@ func TestUnsupportedConfigIsRejected(t *testing.T) {
 			t.Errorf("%s: %v, want %s", config, err, want)
 		}
 	}
-	// Keys that are none refuse the tokens, not the chain: requests without one go on.
+	// An invalid JWKS rejects all tokens but does not fail the chain, so
+	// requests without a token still pass.
 	f := w.buildFilter(t, `{"issuer":"me","local_jwks":{"inline_string":"{}"}}`,
 		`,"rules":[{"match":{"prefix":"/"},"requires":{"requires_any":{"requirements":[{"provider_name":"p"},{"allow_missing":{}}]}}}]`)
 	if n := Notes(f); len(n) != 1 {

@@ -16,7 +16,8 @@ import (
 	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
 )
 
-// certificate is a certificate of the key of an algorithm, as JSON text.
+// certificateJSON returns a self-signed PEM certificate for the key of alg,
+// encoded as a JSON string.
 func (i testIssuer) certificateJSON(t *testing.T, alg string) string {
 	t.Helper()
 	text, err := json.Marshal(string(testpki.SelfSignedWithKey(x509.Certificate{}, i[alg].(crypto.Signer)).PEM()))
@@ -26,7 +27,8 @@ func (i testIssuer) certificateJSON(t *testing.T, alg string) string {
 	return string(text)
 }
 
-// The forms in which issuers publish their keys. A key that is not understood is left out beside a good one.
+// TestJWKSFormats verifies the formats in which issuers publish their keys. An
+// unsupported key is skipped if the set also has a valid key.
 func TestJWKSFormats(t *testing.T) {
 	i := sharedTestIssuer()
 	good := strings.TrimSuffix(strings.TrimPrefix(i.jwksJSON(t, "RS256"), `{"keys":[`), `]}`)
@@ -71,7 +73,7 @@ func TestJWKSFormats(t *testing.T) {
 			t.Errorf("%.60s: %d keys", c.text, len(set.keys))
 		}
 	}
-	// A certificate's key verifies the tokens that name it.
+	// A certificate's key verifies the tokens that have its ID as their kid.
 	w := newTestEnv(nil)
 	keys, err := json.Marshal(`{"a":` + i.certificateJSON(t, "RS256") + `}`)
 	if err != nil {
@@ -86,7 +88,8 @@ func TestJWKSFormats(t *testing.T) {
 	}
 }
 
-// What the sections of a token may look like.
+// TestDecodeSegment verifies which base64url encodings are accepted for the
+// segments of a token.
 func TestDecodeSegment(t *testing.T) {
 	for text, want := range map[string]string{
 		"": "", "YQ": "a", "YQ==": "a", "YWI=": "ab", "YWJj": "abc", "Y Q\n==": "a", "_-8": "\xff\xef",
@@ -100,10 +103,13 @@ func TestDecodeSegment(t *testing.T) {
 	}
 }
 
-// How tokens are found in queries and cookies, which may have several of one name.
+// TestQueryAndCookieExtraction verifies how tokens are found in query
+// parameters and cookies, including when a name occurs more than once.
 func TestQueryAndCookieExtraction(t *testing.T) {
 	for _, c := range []struct {
-		path, cookie, want string // the value, + where there are more; "" for none
+		// want is the value, followed by "+" if there are duplicates. It is
+		// empty if there is no token.
+		path, cookie, want string
 	}{
 		{path: "/?t=a", want: "a"}, {path: "/?t=", want: "-"}, {path: "/?x&t=a&y", want: "a"},
 		{path: "/?tt=a&T=b"}, {path: "/t=a"},
@@ -140,7 +146,9 @@ func TestQueryAndCookieExtraction(t *testing.T) {
 	}
 }
 
-// Where tokens may be missing, those that are there are looked at by the provider of their issuer, or else by the one that takes any issuer.
+// TestOptionalTokenProviderSelection verifies that, if tokens are optional, a
+// token is checked by the provider for its issuer, or else by a provider that
+// accepts any issuer.
 func TestOptionalTokenProviderSelection(t *testing.T) {
 	w := newTestEnv(nil)
 	keys, err := json.Marshal(w.jwksJSON(t, "ES256"))
@@ -153,7 +161,7 @@ func TestOptionalTokenProviderSelection(t *testing.T) {
 		w.sign(t, "RS256", `{"iss":"you"}`)
 	for _, c := range []struct {
 		providers, requires, token string
-		want, by                   string // the answer, or which provider's metadata there is
+		want, by                   string // outcome, and the metadata key that is set
 	}{
 		{`"z":` + anybody, `{"allow_missing":{}}`, mine, "", "payload"},
 		{`"z":` + anybody, `{"allow_missing":{}}`, others, "", "any"},
@@ -161,7 +169,7 @@ func TestOptionalTokenProviderSelection(t *testing.T) {
 		{
 			`"a":` + anybody + `,"b":` + strings.Replace(w.providerJSON(t, ""), `"issuer":"me",`, "", 1),
 			`{"allow_missing":{}}`, others, "", "any",
-		}, // the first of those that take any
+		}, // the first provider for any issuer is used
 		{`"z":` + second, `{"allow_missing":{}}`, others, "401 " + statusUnknownIssuer.String(), ""},
 		{`"z":` + second, `{"allow_missing_or_failed":{}}`, others, "", ""},
 		{
@@ -201,7 +209,9 @@ func TestOptionalTokenProviderSelection(t *testing.T) {
 	}
 }
 
-// What else becomes of a good token: its header as metadata, and a new choice of the route where that may go by its claims. Each use counts.
+// TestValidTokenSetsMetadataAndClearsRoute verifies that a valid token's header
+// is stored as metadata, that the route is cleared if it may depend on the
+// claims, and that each use of the token is counted.
 func TestValidTokenSetsMetadataAndClearsRoute(t *testing.T) {
 	w := newTestEnv(nil)
 	token := bearerHeader(w.sign(t, "RS256", `{"iss":"me","aud":["http://shop.example/"],"scope":"  "}`))
@@ -216,7 +226,7 @@ func TestValidTokenSetsMetadataAndClearsRoute(t *testing.T) {
 			provider = strings.Replace(provider, `"payload_in_metadata":"payload",`, "", 1)
 		}
 		f := w.buildFilter(t, provider, `,"stat_prefix":"mine_"`)
-		for range 2 { // the second time the token is remembered
+		for range 2 { // the second request uses the cache
 			x := New("GET", "/", token)
 			if got := runFilter(f, x); got != "" {
 				t.Fatal(got)
@@ -241,7 +251,9 @@ func TestValidTokenSetsMetadataAndClearsRoute(t *testing.T) {
 	}
 }
 
-// What a client is told of a refusal: what it asked for, before anything was rewritten, and nothing where that is wanted.
+// TestWWWAuthenticateChallenge verifies that the challenge names the URL that
+// the client requested before any rewrite, and that strip_failure_response
+// omits the response body.
 func TestWWWAuthenticateChallenge(t *testing.T) {
 	w := newTestEnv(nil)
 	f := w.buildFilter(t, w.providerJSON(t, ""), "")

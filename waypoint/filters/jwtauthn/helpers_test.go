@@ -25,7 +25,8 @@ import (
 	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
 )
 
-// issuer has a private key for each algorithm, whose name is also the key's id.
+// A testIssuer maps each signature algorithm to a private key. The algorithm's
+// name is also the key's ID.
 type testIssuer map[string]any
 
 var sharedTestIssuer = sync.OnceValue(func() testIssuer {
@@ -47,7 +48,8 @@ var sharedTestIssuer = sync.OnceValue(func() testIssuer {
 	}
 })
 
-// sign makes a token of claims, or of any other payload. Headers are added: name, value.
+// sign returns a token with the given payload, signed with the key for alg.
+// headers holds additional JWT headers as alternating names and values.
 func (i testIssuer) sign(t testing.TB, alg, payload string, headers ...string) string {
 	t.Helper()
 	o := &jose.SignerOptions{}
@@ -75,7 +77,7 @@ func signCompact(t testing.TB, k jose.SigningKey, payload string, o *jose.Signer
 	return text
 }
 
-// keys is the JWKS with the public keys of these algorithms.
+// jwksJSON returns a JWKS with the verification keys for the given algorithms.
 func (i testIssuer) jwksJSON(t testing.TB, algs ...string) string {
 	t.Helper()
 	var set jose.JSONWebKeySet
@@ -93,7 +95,7 @@ func (i testIssuer) jwksJSON(t testing.TB, algs ...string) string {
 	return string(b)
 }
 
-// world compiles filters that share what outlives a configuration.
+// A testEnv compiles filters that share fetched keys and the token cache.
 type testEnv struct {
 	filter.Compiler[filter.HTTP]
 	testIssuer
@@ -105,7 +107,8 @@ func newTestEnv(clusters *cluster.Manager) *testEnv {
 	return &testEnv{HTTP(deps.Deps{Stats: s, Clusters: clusters}), sharedTestIssuer(), s}
 }
 
-// provider is one with these fields, in JSON, for the issuer "me" and its keys RS256.
+// providerJSON returns the JSON of a provider for the issuer "me", with an
+// inline RS256 key and the additional fields.
 func (w *testEnv) providerJSON(t testing.TB, fields string) string {
 	t.Helper()
 	keys, err := json.Marshal(w.jwksJSON(t, "RS256"))
@@ -116,7 +119,9 @@ func (w *testEnv) providerJSON(t testing.TB, fields string) string {
 		`}` + fields + `}`
 }
 
-// filter has provider "p" and further fields; without rules, p is what all requests need.
+// buildFilter compiles a filter that has provider under the name "p", and the
+// additional fields. If fields has no rules, all requests require a token from
+// p.
 func (w *testEnv) buildFilter(t testing.TB, provider, fields string) filter.HTTP {
 	t.Helper()
 	if !strings.Contains(fields, `"rules"`) {
@@ -126,7 +131,8 @@ func (w *testEnv) buildFilter(t testing.TB, provider, fields string) filter.HTTP
 		ParseJSON(t, &jwtv3.JwtAuthentication{}, `{"providers":{"p":`+provider+`}`+fields+`}`))
 }
 
-// outcome is what the filter makes of a request: "" if it passes.
+// runFilter runs f on x. It returns "" if the request passes, and otherwise the
+// status and body of the local reply.
 func runFilter(f filter.HTTP, x *filter.Exchange) string {
 	if f.Request(x) == filter.Continue {
 		return ""

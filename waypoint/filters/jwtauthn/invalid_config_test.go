@@ -9,7 +9,9 @@ import (
 	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
 )
 
-// A configuration that cannot be honoured makes no filter, so that nobody passes without the check, and the error names the field.
+// TestInvalidConfigErrorNamesField verifies that invalid or unsupported
+// configuration produces no filter, so that no request passes unchecked, and
+// that the error names the field.
 func TestInvalidConfigErrorNamesField(t *testing.T) {
 	w := newTestEnv(nil)
 	good := w.providerJSON(t, "")

@@ -14,10 +14,11 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 )
 
-// algorithm says which keys an algorithm is for.
+// A keySpec is the key type and curve that a signature algorithm requires.
 type keySpec struct{ keyType, curve string }
 
-// algorithms are those that Envoy takes. "none" is not among them.
+// keySpecsByAlg lists the signature algorithms that Envoy accepts. It does not
+// include "none".
 var keySpecsByAlg = map[string]keySpec{
 	"RS256": {keyType: "RSA"}, "RS384": {keyType: "RSA"}, "RS512": {keyType: "RSA"},
 	"PS256": {keyType: "RSA"}, "PS384": {keyType: "RSA"}, "PS512": {keyType: "RSA"},
@@ -26,22 +27,24 @@ var keySpecsByAlg = map[string]keySpec{
 	"EdDSA": {"OKP", "Ed25519"},
 }
 
-// keySet is a JWKS. It is immutable, and has at least one key.
+// A keySet is a parsed JWKS. It is immutable and has at least one key.
 type keySet struct{ keys []verificationKey }
 
 type verificationKey struct {
-	id, alg string // "": any
+	id, alg string // an empty value matches any token
 	keySpec
-	material any // as go-jose takes it
+	material any // in the form that go-jose expects
 }
 
-// fits tells whether a token says that the key is its own. A token without a key's name may be that of any.
+// matchesToken reports whether the kid and alg in the header of t are
+// compatible with k. A token without a kid matches keys with any ID.
 func (k *verificationKey) matchesToken(t *parsedToken) bool {
 	return (t.kid == "" || k.id == "" || k.id == t.kid) && (k.alg == "" || k.alg == t.alg)
 }
 
-// parseKeys reads a JWKS, or an object whose names are key ids and whose values certificates. As in Envoy, a key that is not understood
-// is left out, as long as there is another one.
+// parseJWKS parses a JWKS, or a JSON object that maps key IDs to PEM
+// certificates. As in Envoy, an unsupported or invalid key in a JWKS is
+// skipped, provided that at least one valid key remains.
 func parseJWKS(text []byte) (*keySet, error) {
 	doc, ok := parseJSONObject(text)
 	if !ok {
@@ -71,7 +74,8 @@ func parseJWKS(text []byte) (*keySet, error) {
 	return set, nil
 }
 
-// parseKey reads a JWK. Only what makes the key is looked at: a certificate beside it, which may be out of date, is not.
+// parseJWK parses one JSON Web Key. It uses only the members that define the
+// key, and ignores an accompanying certificate, which may be out of date.
 func parseJWK(s *structpb.Struct) (k verificationKey, err error) {
 	var ok bool
 	if k.keyType, ok = stringField(s, "kty"); !ok || k.keyType == "" {
@@ -83,7 +87,7 @@ func parseJWK(s *structpb.Struct) (k verificationKey, err error) {
 		return k, errors.New("crv is not a string")
 	}
 	a, known := keySpecsByAlg[k.alg]
-	if k.keyType == "EC" && k.curve == "" { // Envoy does without it
+	if k.keyType == "EC" && k.curve == "" { // Envoy does not require crv
 		k.curve = "P-256"
 		if known {
 			k.curve = a.curve
@@ -113,7 +117,9 @@ func parseJWK(s *structpb.Struct) (k verificationKey, err error) {
 	return k, nil
 }
 
-// parseCertificates reads keys as Google publishes them for its service accounts: all of them must be RSA keys.
+// parseCertificateMap parses keys in the format that Google publishes for its
+// service accounts, which maps key IDs to PEM certificates. All certificates
+// must have RSA keys.
 func parseCertificateMap(doc *structpb.Struct) (*keySet, error) {
 	set := &keySet{}
 	for id, v := range doc.Fields {
@@ -137,12 +143,15 @@ func parseCertificateMap(doc *structpb.Struct) (*keySet, error) {
 	return set, nil
 }
 
-// verify looks for a key that has signed the token.
+// verify checks the signature of t against the keys in s. It returns
+// statusValid if a key verifies the signature, statusUnknownKey if no key
+// matches the token's kid and alg, and statusVerificationFailed otherwise.
 func (s *keySet) verify(t *parsedToken) verifyStatus {
 	if !slices.ContainsFunc(s.keys, func(k verificationKey) bool { return k.matchesToken(t) }) {
 		return statusUnknownKey
 	}
-	if strings.ContainsAny(t.compactJWS, asciiWhitespace) { // which was not there when it was signed
+	// The whitespace was not part of the signed data.
+	if strings.ContainsAny(t.compactJWS, asciiWhitespace) {
 		return statusVerificationFailed
 	}
 	jws, err := jose.ParseSignedCompact(t.compactJWS, []jose.SignatureAlgorithm{jose.SignatureAlgorithm(t.alg)})
@@ -151,7 +160,8 @@ func (s *keySet) verify(t *parsedToken) verifyStatus {
 	}
 	wants := keySpecsByAlg[t.alg]
 	for i := range s.keys {
-		// An algorithm never gets a key of another type: with a public key as its secret, an HMAC could be made by anybody.
+		// Never use an algorithm with a key of a different type. If a public
+		// key were used as an HMAC secret, any client could forge tokens.
 		k := &s.keys[i]
 		if !k.matchesToken(t) || k.keyType != wants.keyType || wants.curve != "" && k.curve != wants.curve {
 			continue

@@ -10,7 +10,8 @@ import (
 	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
 )
 
-// kind is a kind of place for tokens.
+// A locationKind identifies the part of a request that holds a token: a header,
+// a query parameter or a cookie.
 type locationKind uint8
 
 const (
@@ -19,10 +20,11 @@ const (
 	locationCookie
 )
 
-// location is a place where requests may have a token.
+// A tokenLocation is a header, query parameter or cookie in which a request may
+// carry a token.
 type tokenLocation struct {
 	kind         locationKind
-	name, prefix string // the prefix is for headers
+	name, prefix string // prefix applies only to headers
 	issuers      []string
 	anyIssuer    bool
 }
@@ -31,18 +33,23 @@ func (l *tokenLocation) allowsIssuer(issuer string) bool {
 	return l.anyIssuer || slices.Contains(l.issuers, issuer)
 }
 
-// locations are in the order in which Envoy looks: headers, the query, cookies, each by name.
+// tokenLocations is a list of token locations in the order in which Envoy
+// searches them: headers, then query parameters, then cookies, each sorted by
+// name.
 type tokenLocations []tokenLocation
 
-// found is a token that a request has.
+// An extractedToken is an unparsed token from a request, together with its
+// location.
 type extractedToken struct {
 	*tokenLocation
 	raw string
-	// more tells that the query or the cookies have another token of the same name. The endpoint might take that one.
+	// hasDuplicate is true if the request has another query parameter or cookie
+	// with the same name. The upstream might use that unverified value instead.
 	hasDuplicate bool
 }
 
-// locationsOf lists where the providers look for tokens. Providers that look in the same place share it.
+// newTokenLocations returns the locations in which the given providers look for
+// tokens. Providers that use the same location share one entry.
 func newTokenLocations(providers ...*jwtv3.JwtProvider) (all tokenLocations) {
 	for _, p := range providers {
 		add := func(k locationKind, name, prefix string) {
@@ -76,7 +83,8 @@ func newTokenLocations(providers ...*jwtv3.JwtProvider) (all tokenLocations) {
 	return all
 }
 
-// find appends the tokens of a request to list.
+// findTokens appends the tokens in the request h to list and returns the
+// extended list.
 func (all tokenLocations) findTokens(h *message.Head, list []extractedToken) []extractedToken {
 	for i := range all {
 		l := &all[i]
@@ -97,7 +105,9 @@ func (all tokenLocations) findTokens(h *message.Head, list []extractedToken) []e
 	return list
 }
 
-// inHeader reads all lines as one. All that follows the prefix, wherever that is, is the token.
+// extractFromHeader returns the token in the header l.name of h, with multiple
+// values joined into one. The token is everything after the first occurrence of
+// l.prefix, at any position in the value.
 func (l *tokenLocation) extractFromHeader(h *message.Head) (text string, ok bool) {
 	if text, ok = h.Joined(l.name); !ok || l.prefix == "" {
 		return text, ok
@@ -106,7 +116,8 @@ func (l *tokenLocation) extractFromHeader(h *message.Head) (text string, ok bool
 	return text, ok
 }
 
-// remove takes the token out of the request. Those of cookies stay, as in Envoy.
+// removeToken removes the header or query parameter at l from the request h. As
+// in Envoy, cookies are not removed.
 func (l *tokenLocation) removeToken(h *message.Head) {
 	switch l.kind {
 	case locationHeader:

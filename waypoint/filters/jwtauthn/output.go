@@ -19,13 +19,14 @@ import (
 	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
 )
 
-// output is what a provider makes of a token's claims.
+// A claimOutput describes how a provider exposes a token's claims in headers
+// and metadata.
 type claimOutput struct {
-	payloadHeader        string // the header that gets all of them; "": none
+	payloadHeader        string // forward_payload_header; may be empty
 	padPayload           bool
 	claimHeaders         []claimHeader
-	headerNames          []string // of the headers
-	spaceDelimitedClaims []string // claims that are lists in one text, divided by spaces
+	headerNames          []string // all headers that the provider sets
+	spaceDelimitedClaims []string // claims to split into lists at spaces
 }
 
 type claimHeader struct {
@@ -38,7 +39,8 @@ func newClaimOutput(c *jwtv3.JwtProvider) (o claimOutput, notes []string) {
 		padPayload:           c.GetPadForwardPayloadHeader(),
 		spaceDelimitedClaims: c.GetNormalizePayloadInMetadata().GetSpaceDelimitedClaims(),
 	}
-	// A header that says where a message ends, or which host is meant, can't be a claim.
+	// A claim must not set a header that controls message framing or names the
+	// host.
 	name := func(field, s string) (string, bool) {
 		s = strings.ToLower(s)
 		if !callout.CanSendHeader(s, "") {
@@ -71,7 +73,9 @@ func newClaimOutput(c *jwtv3.JwtProvider) (o claimOutput, notes []string) {
 	return o, notes
 }
 
-// headers are the names and values that a request gets. No request may go on for which a value can't be sent: invalid is that header's name.
+// buildHeaders returns the headers to add to a request with the token t, as
+// alternating names and values. If a claim is not a legal header value, invalid
+// is the name of the first affected header, and the request must be rejected.
 func (o *claimOutput) buildHeaders(t *parsedToken) (list []string, invalid string) {
 	if o.payloadHeader != "" {
 		v := t.encodedPayload
@@ -83,7 +87,7 @@ func (o *claimOutput) buildHeaders(t *parsedToken) (list []string, invalid strin
 	for _, c := range o.claimHeaders {
 		switch s := claimHeaderValue(filter.Walk(t.claims, c.path)); {
 		case s == "":
-		case strings.ContainsFunc(s, isControl): // a line break would begin another header
+		case strings.ContainsFunc(s, isControl): // a line break would inject a header
 			invalid = cmp.Or(invalid, c.header)
 		default:
 			list = append(list, c.header, s)
@@ -94,7 +98,8 @@ func (o *claimOutput) buildHeaders(t *parsedToken) (list []string, invalid strin
 
 func isControl(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f }
 
-// text is a claim in a header: objects and lists are JSON in base64.
+// claimHeaderValue formats the claim v as a header value. Objects and lists are
+// encoded as JSON in base64. It returns "" for a missing or null claim.
 func claimHeaderValue(v *structpb.Value) string {
 	switch v := v.GetKind().(type) {
 	case *structpb.Value_StringValue:
@@ -117,7 +122,8 @@ func claimHeaderValue(v *structpb.Value) string {
 	return base64.StdEncoding.EncodeToString(b)
 }
 
-// normalised returns the claims as policies look at them: those that are lists in one text become lists.
+// normalizeClaims returns the claims as policies see them, with each
+// space-delimited claim split into a list. It does not modify claims.
 func (o *claimOutput) normalizeClaims(claims *structpb.Struct) *structpb.Struct {
 	out := claims
 	for _, name := range o.spaceDelimitedClaims {
@@ -134,7 +140,8 @@ func (o *claimOutput) normalizeClaims(claims *structpb.Struct) *structpb.Struct 
 		if len(list.GetValues()) == 0 {
 			continue
 		}
-		if out == claims { // which headers are made of, too
+		// Copy the claims, because the original is also used for headers.
+		if out == claims {
 			out = &structpb.Struct{Fields: maps.Clone(claims.GetFields())}
 		}
 		out.Fields[name] = structpb.NewListValue(list)
@@ -143,12 +150,15 @@ func (o *claimOutput) normalizeClaims(claims *structpb.Struct) *structpb.Struct 
 }
 
 const (
-	// accountedToken and accountedValue are about what a token takes beside its text, and a value of its claims.
+	// tokenOverheadBytes is the approximate memory that a cached token uses in
+	// addition to its string. valueOverheadBytes is the approximate overhead of
+	// each claim value.
 	tokenOverheadBytes = 512
 	valueOverheadBytes = 160
 )
 
-// sizeOf is about what a value takes in memory.
+// estimateValueSize returns the approximate number of bytes that v occupies in
+// memory.
 func estimateValueSize(v *structpb.Value) int {
 	n := valueOverheadBytes
 	switch v := v.GetKind().(type) {

@@ -7,17 +7,24 @@ import (
 	"strings"
 )
 
-// istiod fetches the keys of a RequestAuthentication itself, unless PILOT_JWT_ENABLE_REMOTE_JWKS says otherwise. While it cannot, it sends a key
-// that nobody can sign with, so that every token is refused. What a client then hears is that its token is bad, and so would the log.
+// istiod fetches the keys of a RequestAuthentication itself, unless
+// PILOT_JWT_ENABLE_REMOTE_JWKS is enabled. While the fetch fails, istiod sends
+// a placeholder key that has no usable private key, so that every token is
+// rejected. These constants identify the placeholder. Without them, the log
+// would blame the client's token, as the response does.
 
 const (
-	// unfetchedPrefix stands before the URL of the server in the modulus that older releases make.
+	// placeholderModulusPrefix starts the RSA modulus of the placeholder key in
+	// older Istio releases. The URL of the JWKS endpoint follows it.
 	placeholderModulusPrefix = "Error-IstiodFailedToFetchJwksUri-"
-	// discardedKey is the SHA-256 of the modulus that newer releases have, whatever the URL.
+	// placeholderModulusSHA256 is the SHA-256 hash of the RSA modulus of the
+	// placeholder key in newer Istio releases, which is the same for every URL.
 	placeholderModulusSHA256 = "3c5f887477dbf6f8165020e29d91462cf706a7c7b978c1bbfa2ad7af5d0cf43b"
 )
 
-// unfetched says why there are no keys, and from where if istiod says so, when the set is istiod's in place of those that it could not fetch; "": it is not.
+// placeholderReason returns an explanation if s is the placeholder that istiod
+// sends for keys that it could not fetch. The explanation includes the JWKS URL
+// if istiod provided it. For a real key set, placeholderReason returns "".
 func (s *keySet) placeholderReason() string {
 	k, isRSA := s.keys[0].material.(*rsa.PublicKey)
 	if !isRSA {

@@ -5,7 +5,9 @@ import (
 	"testing"
 )
 
-// What older releases of istiod send in the place of keys that they could not fetch has the URL in it. e2e/trouble has what a real istiod sends.
+// TestOldIstiodPlaceholderKey verifies the detection of the placeholder key of
+// older istiod releases, which contains the JWKS URL. The suite in
+// e2e/diagnostics tests against a real istiod.
 func TestOldIstiodPlaceholderKey(t *testing.T) {
 	for modulus, want := range map[string]string{
 		placeholderModulusPrefix +
@@ -24,7 +26,9 @@ func TestOldIstiodPlaceholderKey(t *testing.T) {
 	}
 }
 
-// Later releases send the same key whatever the URL: PublicOnlyJwks of pilot/pkg/model.
+// TestNewIstiodPlaceholderKey verifies the detection of the placeholder key of
+// newer istiod releases, which is the same for every URL (PublicOnlyJwks in
+// pilot/pkg/model).
 func TestNewIstiodPlaceholderKey(t *testing.T) {
 	const modulus = "0xObjM0UvS_oaazjpEYlAbwctEJ4L8pH3OuTb7qth7gUwqet-EzQB4dgFdvSdMgrLnSncQGRjpEYz3F3viIbH-3EN3TxSlPNviHxeOdyiBVfumN8dMxb" +
 		"LvVJUpfNOnvmMxJcl-8NNjAwcOjk4otSALaYgYYyOPyvKtgVdrQr-FoubWX4yrjxW-MJ2-7OBeepUUNOsVwGV23YX03sVkkyvY3otRflkBcY3_HKpBxJ" +
@@ -38,7 +42,6 @@ func TestNewIstiodPlaceholderKey(t *testing.T) {
 	}
 }
 
-// Only an RSA key can be istiod's.
 func TestNonRSAKeysAreNotPlaceholders(t *testing.T) {
 	for _, alg := range []string{"ES256", "EdDSA", "HS256"} {
 		if set, err := parseJWKS([]byte(sharedTestIssuer().jwksJSON(t, alg))); err != nil ||

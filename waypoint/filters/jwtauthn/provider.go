@@ -19,31 +19,34 @@ import (
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 )
 
-// defaultSkew is how far clocks may be apart, in seconds.
+// defaultClockSkewSeconds is the default tolerance for clock skew when a
+// token's exp and nbf claims are checked.
 const defaultClockSkewSeconds = 60
 
-// provider is a compiled JwtProvider: whose tokens are good, and what becomes of them.
+// A provider is a compiled JwtProvider. It defines which tokens are valid and
+// how their claims are exposed.
 type provider struct {
 	id                uint64
 	issuer            string
 	audiences         audienceList
-	subjects          *route.NameMatcher // nil: any
+	subjects          *route.NameMatcher // nil allows any subject
 	clockSkewSeconds  uint64
-	requireExpiration bool          // a token must say until when it is good
-	maxLifetime       time.Duration // for how long it may be good from now; 0: any
+	requireExpiration bool          // tokens must have an exp claim
+	maxLifetime       time.Duration // limits the remaining lifetime; 0 means no limit
 	locations         tokenLocations
 
-	localKeys *keySet      // nil: there are none
-	fetcher   *jwksFetcher // nil: keys are local
+	localKeys *keySet      // nil without a valid local JWKS
+	fetcher   *jwksFetcher // nil if the keys are local
 
 	forwardToken                       bool
 	output                             claimOutput
 	clearRoute                         bool
-	payloadMetadataKey                 string // in the metadata; "": not there
-	headerMetadataKey, failedStatusKey string // likewise
+	payloadMetadataKey                 string // empty if the payload is not stored
+	headerMetadataKey, failedStatusKey string // metadata keys; empty if not stored
 }
 
-// audiences are those that a token may have. None: any.
+// An audienceList holds the normalized audiences that a token may have. An
+// empty list allows any audience.
 type audienceList []string
 
 func newAudienceList(list []string) (a audienceList) {
@@ -58,7 +61,8 @@ func (a audienceList) allowsAny(list []string) bool {
 		slices.ContainsFunc(list, func(s string) bool { return slices.Contains(a, normalizeAudience(s)) })
 }
 
-// bareAudience takes off what Envoy does not compare: the scheme of a URL, and a slash at the end.
+// normalizeAudience removes the parts of an audience that Envoy ignores in
+// comparisons: an http or https scheme, and a trailing slash.
 func normalizeAudience(s string) string {
 	if rest, ok := strings.CutPrefix(s, "http://"); ok {
 		s = rest
@@ -98,7 +102,9 @@ func newProvider(c *jwtv3.JwtProvider, m *sharedState) (p *provider, notes []str
 		if err != nil {
 			return nil, nil, fmt.Errorf("local_jwks: %w", err)
 		}
-		if p.localKeys, err = parseJWKS(text); err != nil { // requests without a token go on
+		// Invalid keys are not a configuration error, so that requests without
+		// a token still pass.
+		if p.localKeys, err = parseJWKS(text); err != nil {
 			notes = append(notes, "local_jwks: all tokens will be rejected: "+err.Error())
 		} else if reason := p.localKeys.placeholderReason(); reason != "" {
 			notes = append(notes,
@@ -108,19 +114,23 @@ func newProvider(c *jwtv3.JwtProvider, m *sharedState) (p *provider, notes []str
 	return p, notes, nil
 }
 
-// accepted is a verified token with all that a request takes from it. Requests share it: nobody changes it.
+// A verifiedToken is a token with a valid signature, together with the headers
+// and metadata derived from it. It is shared between requests and must not be
+// modified.
 type verifiedToken struct {
 	registeredClaims
 	raw             string
-	verifiedBy      *keySet // which verified it
+	verifiedBy      *keySet // keys that verified the signature
 	headers         []string
-	invalidHeader   string          // the header that can't be sent; "": none
-	payloadMetadata *structpb.Value // for the metadata; nil: it is not wanted
+	invalidHeader   string          // header with an illegal value, if any
+	payloadMetadata *structpb.Value // nil without payload_in_metadata
 	headerMetadata  *structpb.Value
-	size            int // in memory, about
+	size            int // approximate memory use in bytes
 }
 
-// take verifies one token of the request. what it proves is a, which may be there when the status is bad.
+// verifyToken verifies the token f from the request of c, using the token cache
+// if possible. If wanted is non-nil, it replaces the provider's audiences. The
+// returned token is nil unless the status is statusValid.
 func (p *provider) verifyToken(c *requestCheck, f *extractedToken, wanted audienceList) (*verifiedToken, verifyStatus) {
 	a := c.filter.shared.tokenCache.get(p.id, f.raw)
 	c.filter.counters.recordCacheLookup(a != nil)
@@ -129,7 +139,8 @@ func (p *provider) verifyToken(c *requestCheck, f *extractedToken, wanted audien
 		c.lastClaims = &a.registeredClaims
 	} else {
 		var s verifyStatus
-		// It may stay for long, and the request's text is part of a larger one.
+		// Clone the string, because it may stay in the cache for long and is a
+		// slice of a larger buffer.
 		if t, s = parseToken(strings.Clone(f.raw)); s != statusValid {
 			return nil, s
 		}
@@ -145,7 +156,7 @@ func (p *provider) verifyToken(c *requestCheck, f *extractedToken, wanted audien
 	if a != nil && a.verifiedBy == set {
 		return a, statusValid
 	}
-	if t == nil { // the keys have changed
+	if t == nil { // cached, but the keys have changed
 		if t, s = parseToken(a.raw); s != statusValid {
 			return nil, s
 		}
@@ -166,7 +177,9 @@ func (p *provider) verifyToken(c *requestCheck, f *extractedToken, wanted audien
 	return a, statusValid
 }
 
-// allows checks what a token says of itself, at each use.
+// validateClaims checks the issuer, times, audience and subject in t against
+// the provider's settings. It runs on every use of a token, even a cached one.
+// If wanted is non-nil, it replaces the provider's audiences.
 func (p *provider) validateClaims(
 	c *requestCheck, f *extractedToken, t *registeredClaims, wanted audienceList,
 ) verifyStatus {
@@ -210,7 +223,8 @@ func (p *provider) currentKeys(c *requestCheck) (*keySet, verifyStatus) {
 	return set, c.recordFetchResult(err)
 }
 
-// newerKeys asks for keys that came after set; without any, the token's key stays unknown.
+// newerKeys returns a key set that is newer than set, fetching one if that is
+// allowed. If there is none, it returns statusUnknownKey.
 func (p *provider) newerKeys(c *requestCheck, set *keySet) (*keySet, verifyStatus) {
 	newer, err := p.fetcher.newerKeys(c.exchange, set, c.now, c.filter.counters)
 	if err == nil && newer == nil {
@@ -219,7 +233,8 @@ func (p *provider) newerKeys(c *requestCheck, set *keySet) (*keySet, verifyStatu
 	return newer, c.recordFetchResult(err)
 }
 
-// fetchStatus notes that the client has gone while keys were fetched.
+// recordFetchResult converts the error of a JWKS fetch to a status. It also
+// records in c whether the client disconnected during the fetch.
 func (c *requestCheck) recordFetchResult(err error) verifyStatus {
 	if err == nil {
 		return statusValid
@@ -228,7 +243,8 @@ func (c *requestCheck) recordFetchResult(err error) verifyStatus {
 	return statusFetchFailed
 }
 
-// accept works out what requests take from a token.
+// newVerifiedToken computes the headers and metadata for the token t, which set
+// has verified, and estimates their size for the cache.
 func (p *provider) newVerifiedToken(t *parsedToken, set *keySet) *verifiedToken {
 	a := &verifiedToken{registeredClaims: t.registeredClaims, raw: t.raw, verifiedBy: set}
 	a.headers, a.invalidHeader = p.output.buildHeaders(t)
@@ -247,7 +263,9 @@ func (p *provider) newVerifiedToken(t *parsedToken, set *keySet) *verifiedToken 
 	return a
 }
 
-// apply gives a request what the token has for it.
+// applyToRequest adds the headers and metadata of the verified token a to the
+// request. Unless the provider forwards tokens, it also removes the token from
+// its location f.
 func (p *provider) applyToRequest(c *requestCheck, f *extractedToken, a *verifiedToken) {
 	h := c.exchange.Request
 	c.invalidHeader = cmp.Or(c.invalidHeader, a.invalidHeader)
@@ -268,7 +286,8 @@ func (p *provider) applyToRequest(c *requestCheck, f *extractedToken, a *verifie
 	}
 }
 
-// removeOutputs removes what only a token may say.
+// removeOutputHeaders removes from h the headers that only this provider's
+// tokens may set.
 func (p *provider) removeOutputHeaders(h *message.Head) {
 	for _, name := range p.output.headerNames {
 		h.Fields.DelName(name)

@@ -23,27 +23,35 @@ import (
 )
 
 const (
-	// defaultLife is how long fetched keys are good without cache_duration: Envoy's default.
+	// defaultCacheDuration is how long fetched keys stay valid if
+	// cache_duration is unset. It is Envoy's default.
 	defaultCacheDuration = 10 * time.Minute
-	// renewal is how long before their end keys are fetched anew, or a tenth of their life, if that is longer: meanwhile requests go on
-	// with those that are there.
+	// renewalLeadTime is how long before their expiry keys are fetched again.
+	// The lead time is a tenth of the cache duration if that is longer, but at
+	// most half of the cache duration. Requests keep using the existing keys
+	// during the fetch.
 	renewalLeadTime = 5 * time.Second
-	// defaultTimeout bounds a fetch without http_uri.timeout: what istiod sets.
+	// defaultFetchTimeout limits a fetch if http_uri.timeout is unset. It is
+	// the value that istiod sets.
 	defaultFetchTimeout = 5 * time.Second
-	// defaultPause is how long nobody asks again after a fetch that failed: Envoy's default for async_fetch. Without async_fetch
-	// each of its requests would ask.
+	// defaultRefetchDelay is the minimum time between a failed fetch and the
+	// next one. It is Envoy's default for async_fetch. Without async_fetch,
+	// Envoy would fetch again for every request.
 	defaultRefetchDelay = time.Second
-	// unknownKeyPause is how old keys must be before a token that names another one has them fetched. Anybody can make such tokens.
+	// unknownKeyRefetchAge is the minimum age that keys must have before a
+	// token with an unknown key triggers a new fetch. The limit is needed
+	// because any client can create such tokens.
 	unknownKeyRefetchAge = 10 * time.Second
 )
 
-// source is a remote_jwks: where keys are, and how they are fetched.
+// A jwksSource is a compiled remote_jwks. It specifies where the keys are and
+// how they are fetched.
 type jwksSource struct {
 	cluster, scheme, authority, path     string
 	timeout, cacheDuration, refetchDelay time.Duration
-	asyncFetch                           bool // async_fetch: keys are there before somebody asks
+	asyncFetch                           bool // fetch keys before a request needs them
 	maxRetries                           uint32
-	baseBackoff, maxBackoff              time.Duration // between retries
+	baseBackoff, maxBackoff              time.Duration // delays between retries
 }
 
 func newJWKSSource(c *jwtv3.RemoteJwks) (s jwksSource, err error) {
@@ -61,7 +69,7 @@ func newJWKSSource(c *jwtv3.RemoteJwks) (s jwksSource, err error) {
 	if s.timeout <= 0 {
 		s.timeout = defaultFetchTimeout
 	}
-	if r := c.GetRetryPolicy(); r != nil { // with Envoy's defaults
+	if r := c.GetRetryPolicy(); r != nil { // unset fields get Envoy's defaults
 		s.maxRetries = xdsvalue.Or(r.GetNumRetries(), 1)
 		s.baseBackoff = max(xdsvalue.Duration(r.GetRetryBackOff().GetBaseInterval(), time.Second), time.Millisecond)
 		s.maxBackoff = max(xdsvalue.Duration(r.GetRetryBackOff().GetMaxInterval(), 10*s.baseBackoff), s.baseBackoff)
@@ -69,26 +77,32 @@ func newJWKSSource(c *jwtv3.RemoteJwks) (s jwksSource, err error) {
 	return s, nil
 }
 
-// remote has the keys of a source. All filters with that source share it, so that a push does not lose them.
+// A jwksFetcher fetches and caches the keys of one jwksSource. All filters with
+// the same source share it, so the keys survive a configuration push.
 type jwksFetcher struct {
 	jwksSource
 	clusters *cluster.Manager
 	services *callout.OutageTracker
 	latest   atomic.Pointer[fetchedJWKS]
 
-	mu               sync.Mutex
-	fetchDone        chan struct{} // closed when the fetch that is on its way ends; nil: there is none
-	nextFetchAllowed time.Time     // when the next one may begin
+	mu sync.Mutex
+	// fetchDone is closed when the fetch in flight ends. It is nil if no fetch
+	// is in flight.
+	fetchDone        chan struct{}
+	nextFetchAllowed time.Time // earliest start of the next fetch
 }
 
-// fetched is what a fetch has brought.
+// A fetchedJWKS is the result of a successful fetch.
 type fetchedJWKS struct {
 	set                           *keySet
 	bodyHash                      [sha256.Size]byte
 	fetchedAt, renewAt, expiresAt time.Time
 }
 
-// keys returns the keys that are good now, and waits for them if there are none. An error is consult.ErrGone, or means that there are none.
+// currentKeys returns the keys that are valid at now. If there are none, it
+// starts a fetch and waits for it. It returns [callout.ErrAborted] if the
+// client disconnects while waiting. Any other error means that no keys are
+// available.
 func (r *jwksFetcher) currentKeys(x *filter.Exchange, now time.Time, c *filterCounters) (*keySet, error) {
 	if l := r.latest.Load(); l != nil && now.Before(l.expiresAt) {
 		if now.After(l.renewAt) {
@@ -107,7 +121,9 @@ func (r *jwksFetcher) currentKeys(x *filter.Exchange, now time.Time, c *filterCo
 
 var errNoKeys = errors.New("JWKS is not available")
 
-// newer returns keys that came after those which lack a token's key. nil: there are none.
+// newerKeys returns a key set that is newer than stale, which lacks the key for
+// a token. It fetches the keys again if they are at least unknownKeyRefetchAge
+// old. It returns nil if there is no newer set.
 func (r *jwksFetcher) newerKeys(x *filter.Exchange, stale *keySet, now time.Time, c *filterCounters) (*keySet, error) {
 	l := r.latest.Load()
 	if l.set == stale && now.Sub(l.fetchedAt) >= unknownKeyRefetchAge {
@@ -122,7 +138,8 @@ func (r *jwksFetcher) newerKeys(x *filter.Exchange, stale *keySet, now time.Time
 	return l.set, nil
 }
 
-// wait waits for the end of a fetch, or until the client gives up.
+// waitForFetch waits until done is closed or the client of x disconnects. It
+// returns errNoKeys if done is nil.
 func (r *jwksFetcher) waitForFetch(x *filter.Exchange, done <-chan struct{}) error {
 	if done == nil {
 		return errNoKeys
@@ -130,7 +147,9 @@ func (r *jwksFetcher) waitForFetch(x *filter.Exchange, done <-chan struct{}) err
 	return callout.WaitFor(x, done)
 }
 
-// fetch begins a fetch, unless there is one on its way, and returns what is closed at its end. nil: it is too early for another one.
+// startFetch starts a fetch unless one is already in flight, and returns a
+// channel that is closed when the fetch ends. It returns nil if the delay after
+// a failed fetch has not yet passed.
 func (r *jwksFetcher) startFetch(now time.Time, c *filterCounters) <-chan struct{} {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -142,11 +161,13 @@ func (r *jwksFetcher) startFetch(now time.Time, c *filterCounters) <-chan struct
 }
 
 func (r *jwksFetcher) runFetch(c *filterCounters) {
-	known := r.clusters.Get(r.cluster) != nil // one that comes with the same push may not be there yet
+	// A cluster from the same push may not exist yet.
+	known := r.clusters.Get(r.cluster) != nil
 	l, err := r.fetchWithRetries()
 	if err == nil {
 		if old := r.latest.Load(); old != nil && old.bodyHash == l.bodyHash {
-			l.set = old.set // tokens that were verified with it stay so
+			// Keep the same pointer, so that cached tokens stay verified.
+			l.set = old.set
 		}
 		r.latest.Store(l)
 	}
@@ -170,7 +191,9 @@ func (r *jwksFetcher) runFetch(c *filterCounters) {
 	r.fetchDone = nil
 }
 
-// try fetches, and tries again as often as the source says.
+// fetchWithRetries fetches the keys and retries failures up to r.maxRetries
+// times with jittered exponential backoff. r.timeout limits all attempts
+// together.
 func (r *jwksFetcher) fetchWithRetries() (l *fetchedJWKS, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), r.timeout)
 	defer cancel()

@@ -19,12 +19,13 @@ import (
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 )
 
-// keyServer answers with the same body until a test has another one.
+// A jwksServer is an HTTP server that returns the same JWKS until the test sets
+// another body.
 type jwksServer struct {
 	*httptest.Server
-	body         atomic.Pointer[string] // "": 503
+	body         atomic.Pointer[string] // an empty body causes status 503
 	requestCount atomic.Int32
-	gate         atomic.Pointer[chan struct{}] // answers wait for its end, if there is one
+	gate         atomic.Pointer[chan struct{}] // if set, responses wait until it is closed
 }
 
 func (s *jwksServer) setBody(body string) { s.body.Store(&body) }
@@ -54,7 +55,8 @@ func (s *jwksServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.WriteHeader(http.StatusServiceUnavailable)
 }
 
-// newKeyServer returns a server, and clusters of which "keys" leads to it.
+// newJWKSServer starts a server that returns body. It also returns a cluster
+// manager whose cluster "keys" points to the server.
 func newJWKSServer(t *testing.T, body string) (*jwksServer, *cluster.Manager) {
 	s := &jwksServer{}
 	s.setBody(body)
@@ -82,10 +84,11 @@ func remoteProviderJSON(fields string) string {
 	return `{"issuer":"me","remote_jwks":{"http_uri":{"uri":"http://keys.example/keys?a=1","cluster":"keys","timeout":"5s"}` + fields + `}}`
 }
 
-// remoteOf is the source of the filter's only provider.
+// soleFetcher returns the JWKS fetcher of the filter's only provider.
 func soleFetcher(f filter.HTTP) *jwksFetcher { return f.(*httpFilter).soleProvider.fetcher }
 
-// Many requests wait for one fetch, and a push does not make another one necessary.
+// TestConcurrentRequestsShareFetch verifies that concurrent requests wait for a
+// single fetch, and that a push does not cause another fetch.
 func TestConcurrentRequestsShareFetch(t *testing.T) {
 	s, clusters := newJWKSServer(t, sharedTestIssuer().jwksJSON(t, "RS256"))
 	s.blockResponses()
@@ -111,7 +114,8 @@ func TestConcurrentRequestsShareFetch(t *testing.T) {
 	}
 }
 
-// A token of an unknown key has the keys fetched once, if they are not new.
+// TestUnknownKeyTriggersRefetch verifies that a token with an unknown key
+// causes one new fetch, unless the keys were fetched recently.
 func TestUnknownKeyTriggersRefetch(t *testing.T) {
 	s, clusters := newJWKSServer(t, sharedTestIssuer().jwksJSON(t, "RS256"))
 	w := newTestEnv(clusters)
@@ -130,7 +134,8 @@ func TestUnknownKeyTriggersRefetch(t *testing.T) {
 	}
 }
 
-// A key that is withdrawn is good for no token that it has signed, though that was seen before.
+// TestRemovedKeyInvalidatesCachedToken verifies that a token is rejected after
+// its signing key is removed from the JWKS, even if the token is cached.
 func TestRemovedKeyInvalidatesCachedToken(t *testing.T) {
 	s, clusters := newJWKSServer(t, sharedTestIssuer().jwksJSON(t, "RS256", "ES256"))
 	w := newTestEnv(clusters)
@@ -146,7 +151,8 @@ func TestRemovedKeyInvalidatesCachedToken(t *testing.T) {
 	}
 }
 
-// Without keys that are good now, all tokens are refused; requests that need none go on.
+// TestTokensAreRejectedWithoutKeys verifies that all tokens are rejected while
+// no valid keys are available. Requests that need no token still pass.
 func TestTokensAreRejectedWithoutKeys(t *testing.T) {
 	w0 := sharedTestIssuer()
 	for _, body := range []string{"", "{", `{"keys":[]}`, "<html>", strings.Repeat("[", 10_000)} {
@@ -154,7 +160,7 @@ func TestTokensAreRejectedWithoutKeys(t *testing.T) {
 		w := newTestEnv(clusters)
 		f := w.buildFilter(t, remoteProviderJSON(""),
 			`,"rules":[{"match":{"prefix":"/"},"requires":{"requires_any":{"requirements":[{"provider_name":"p"},{"allow_missing":{}}]}}}]`)
-		soleFetcher(f).refetchDelay = time.Hour // until the test ends it
+		soleFetcher(f).refetchDelay = time.Hour // no refetch until the test allows it
 		token := bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`))
 		for range 3 {
 			if got := runFilter(f, New("GET", "/", token)); got != "401 Jwks remote fetch is failed" {
@@ -172,7 +178,8 @@ func TestTokensAreRejectedWithoutKeys(t *testing.T) {
 	}
 }
 
-// Keys that are about to expire are renewed while requests go on with them, and are no longer good when that fails for too long.
+// TestKeyRenewalAndExpiry verifies that requests keep using keys while those
+// are being renewed, and that the keys expire if renewal keeps failing.
 func TestKeyRenewalAndExpiry(t *testing.T) {
 	s, clusters := newJWKSServer(t, sharedTestIssuer().jwksJSON(t, "RS256"))
 	w := newTestEnv(clusters)
@@ -201,7 +208,8 @@ func TestKeyRenewalAndExpiry(t *testing.T) {
 	}
 }
 
-// A fetch takes no longer than it may, is tried again as often as the configuration says, and a client that leaves waits for nothing.
+// TestSlowJWKSEndpoint verifies that a fetch obeys its timeout and retry count,
+// and that a request stops waiting when its client disconnects.
 func TestSlowJWKSEndpoint(t *testing.T) {
 	s, clusters := newJWKSServer(t, "")
 	w := newTestEnv(clusters)
@@ -225,7 +233,8 @@ func TestSlowJWKSEndpoint(t *testing.T) {
 	}
 }
 
-// With async_fetch the keys are there before anybody asks.
+// TestBackgroundFetch verifies that async_fetch fetches the keys before any
+// request needs them.
 func TestBackgroundFetch(t *testing.T) {
 	s, clusters := newJWKSServer(t, sharedTestIssuer().jwksJSON(t, "RS256"))
 	w := newTestEnv(clusters)
@@ -241,7 +250,8 @@ func TestBackgroundFetch(t *testing.T) {
 	}
 }
 
-// Verified tokens take no more memory than is stated.
+// TestTokenCacheSizeLimit verifies that the token cache stays within
+// maxTokenCacheBytes and keeps the tokens that are in use.
 func TestTokenCacheSizeLimit(t *testing.T) {
 	var c tokenCache
 	const size = 10_000

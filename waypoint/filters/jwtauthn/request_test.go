@@ -15,7 +15,7 @@ import (
 	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
 )
 
-// counted compares the counters that are not 0.
+// wantCounters checks that the filter's nonzero counters in stats equal want.
 func wantCounters(t *testing.T, stats *metrics.Stats, want string) {
 	t.Helper()
 	var all []string
@@ -32,21 +32,25 @@ func wantCounters(t *testing.T, stats *metrics.Stats, want string) {
 	}
 }
 
-// withSecret is a provider with these fields, for the keys HS256 of an issuer.
+// hmacProviderJSON returns the JSON of a provider for the given issuer, with an
+// inline HS256 key and the additional fields.
 func (w *testEnv) hmacProviderJSON(t *testing.T, issuer, fields string) string {
 	t.Helper()
 	return `{"issuer":"` + issuer + `","local_jwks":{"inline_string":` + strconv.Quote(w.jwksJSON(t, "HS256")) +
 		`}` + fields + `}`
 }
 
-// requiring is a filter with these providers, and one requirement for all requests.
+// filterRequiring returns a filter with the given providers that applies the
+// requirement requires to all requests.
 func (w *testEnv) filterRequiring(t *testing.T, providers, requires string) filter.HTTP {
 	t.Helper()
 	return MustCompile(t, w.Compiler, "jwt", ParseJSON(t, &jwtv3.JwtAuthentication{},
 		`{"providers":{`+providers+`},"rules":[{"match":{"prefix":"/"},"requires":`+requires+`}]}`))
 }
 
-// Each request is counted once. A preflight is an OPTIONS with both of its headers: anything else needs its token.
+// TestCounters verifies that each request is counted once. Only an OPTIONS
+// request with both CORS headers is a preflight, and all other requests need a
+// token.
 func TestCounters(t *testing.T) {
 	const origin, method = "origin: http://a", "access-control-request-method: GET"
 	for _, c := range []struct {
@@ -79,7 +83,9 @@ func TestCounters(t *testing.T) {
 	}
 }
 
-// A client cannot set the headers that tokens fill, even where no token is needed. The route is chosen anew without them.
+// TestForgedClaimHeadersAreRemoved verifies that a client cannot set the
+// headers that are derived from tokens, even if no token is required. The route
+// is selected again without them.
 func TestForgedClaimHeadersAreRemoved(t *testing.T) {
 	w := newTestEnv(nil)
 	f := w.filterRequiring(t, `"p":`+w.hmacProviderJSON(t, "me", `,"forward_payload_header":"x-all"`)+
@@ -94,7 +100,8 @@ func TestForgedClaimHeadersAreRemoved(t *testing.T) {
 	}
 }
 
-// A provider that is asked twice about a token fills its headers once.
+// TestClaimHeadersAreSetOnce verifies that a provider that verifies the same
+// token twice sets its headers only once.
 func TestClaimHeadersAreSetOnce(t *testing.T) {
 	w := newTestEnv(nil)
 	f := w.filterRequiring(t, `"p":`+
@@ -107,7 +114,8 @@ func TestClaimHeadersAreSetOnce(t *testing.T) {
 	}
 }
 
-// A token's times hold to the second. Clocks may be a minute apart, or as far as the provider says.
+// TestTokenTimeClaims verifies that time claims are enforced to the second. The
+// allowed clock skew is one minute unless the provider sets another value.
 func TestTokenTimeClaims(t *testing.T) {
 	w := newTestEnv(nil)
 	for _, c := range []struct {
@@ -121,7 +129,7 @@ func TestTokenTimeClaims(t *testing.T) {
 		{``, `"nbf":1000`, 939, statusNotYetValid},
 		{`,"clock_skew_seconds":5`, `"exp":1000`, 1006, statusExpired},
 		{``, `"exp":0`, 0, statusValid},
-		{``, `"nbf":61`, -1, statusNotYetValid}, // a clock before 1970 counts as 0
+		{``, `"nbf":61`, -1, statusNotYetValid}, // a time before 1970 is treated as 0
 		{``, `"sub":"joe"`, 1000, statusValid},
 		{``, `"exp":18446744073709551616`, 1000, statusExpOutOfRange},
 		{`,"require_expiration":true`, `"sub":"joe"`, 1000, statusVerificationFailed},
@@ -139,7 +147,7 @@ func TestTokenTimeClaims(t *testing.T) {
 	}
 }
 
-// refused is the outcome of a status.
+// outcomeForStatus returns the string that runFilter produces for status s.
 func outcomeForStatus(s verifyStatus) string {
 	if s == statusValid {
 		return ""
@@ -147,7 +155,9 @@ func outcomeForStatus(s verifyStatus) string {
 	return "401 " + s.String()
 }
 
-// Of several providers that refuse, the client hears what is wrong with a token rather than that it is another issuer's, and that rather than that there is none.
+// TestFailureStatusPrecedence verifies which error the client gets when several
+// providers fail. An invalid token takes precedence over an unknown issuer,
+// which takes precedence over a missing token.
 func TestFailureStatusPrecedence(t *testing.T) {
 	w := newTestEnv(nil)
 	providers := `"p":` + w.hmacProviderJSON(t, "me", `,"from_headers":[{"name":"x-p"}]`) + `,"q":` +
@@ -169,7 +179,7 @@ func TestFailureStatusPrecedence(t *testing.T) {
 		{either, statusUnknownIssuer, statusMissing, statusUnknownIssuer},
 		{either, statusMissing, statusUnknownIssuer, statusUnknownIssuer},
 		{either, statusExpired, statusBadFormat, statusBadFormat}, {either, statusValid, statusExpired, statusValid},
-		// The last token is looked at first, and its fault is told.
+		// The last token is checked first, so its error is reported.
 		{whatever, statusExpired, statusBadFormat, statusBadFormat},
 		{whatever, statusBadFormat, statusExpired, statusExpired},
 		{whatever, statusExpired, statusValid, statusExpired},
@@ -186,7 +196,9 @@ func TestFailureStatusPrecedence(t *testing.T) {
 	}
 }
 
-// failed_status_in_metadata has Envoy's number and text. What concerns no provider in particular is noted only if there is just one.
+// TestFailedStatusInMetadata verifies that failed_status_in_metadata holds
+// Envoy's code and message. A failure that belongs to no specific provider is
+// recorded only if the filter has exactly one provider.
 func TestFailedStatusInMetadata(t *testing.T) {
 	w := newTestEnv(nil)
 	one := `"p":` + w.hmacProviderJSON(t, "me", `,"failed_status_in_metadata":"failed"`)
@@ -226,7 +238,9 @@ func TestFailedStatusInMetadata(t *testing.T) {
 	}
 }
 
-// Places are in Envoy's order. Providers share one if its kind, name and prefix are the same, and it then takes the issuers of all of them.
+// TestProvidersShareTokenLocations verifies that locations are sorted in
+// Envoy's order. Providers share a location with the same kind, name and
+// prefix, which then accepts the issuers of all of them.
 func TestProvidersShareTokenLocations(t *testing.T) {
 	var providers []*jwtv3.JwtProvider
 	for _, config := range []string{
@@ -256,7 +270,8 @@ func TestProvidersShareTokenLocations(t *testing.T) {
 	}
 }
 
-// The payload's header has padding only if that is wanted.
+// TestPayloadHeaderPadding verifies that the payload header has base64 padding
+// only if pad_forward_payload_header is set.
 func TestPayloadHeaderPadding(t *testing.T) {
 	w := newTestEnv(nil)
 	for padded, encoding := range map[bool]*base64.Encoding{true: base64.URLEncoding, false: base64.RawURLEncoding} {
@@ -273,7 +288,9 @@ func TestPayloadHeaderPadding(t *testing.T) {
 	}
 }
 
-// A claim may have blanks and tabs in a header, but no other control character. One that is empty, or null, makes no header.
+// TestClaimHeaderValueValidation verifies that a claim in a header may contain
+// spaces and tabs, but no other control characters. An empty or null claim
+// produces no header.
 func TestClaimHeaderValueValidation(t *testing.T) {
 	w := newTestEnv(nil)
 	f := w.buildFilter(t,
@@ -297,7 +314,8 @@ func TestClaimHeaderValueValidation(t *testing.T) {
 	}
 }
 
-// A claim for a header that cannot be set goes nowhere.
+// TestClaimForReservedHeaderIsDropped verifies that a claim is not copied to a
+// header that the filter may not set, such as host.
 func TestClaimForReservedHeaderIsDropped(t *testing.T) {
 	w := newTestEnv(nil)
 	f := w.buildFilter(t,
@@ -308,7 +326,9 @@ func TestClaimForReservedHeaderIsDropped(t *testing.T) {
 	}
 }
 
-// Claims that are lists in one text become lists for policies. All others stay, and so does the token, of which headers are made.
+// TestSpaceDelimitedClaims verifies that space-delimited claims become lists
+// for policies. Other claims are unchanged, and so is the token from which
+// headers are built.
 func TestSpaceDelimitedClaims(t *testing.T) {
 	token, s := parseToken(sharedTestIssuer().sign(t, "HS256", `{"a":"x  y","b":"z","n":1,"other":"x y"}`))
 	if s != statusValid {

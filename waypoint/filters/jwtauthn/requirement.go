@@ -13,28 +13,32 @@ import (
 	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
 )
 
-// need is the kind of a requirement.
+// A requirementKind identifies the type of a JWT requirement.
 type requirementKind uint8
 
 const (
 	requireNothing requirementKind = iota
 	requireOneProvider
-	requireIfPresent // allow_missing or allow_missing_or_failed that stands alone: tokens of all providers are looked at
+	// requireIfPresent is an allow_missing or allow_missing_or_failed without
+	// other alternatives. It checks the tokens of all providers but requires
+	// none.
+	requireIfPresent
 	requireAny
 	requireAll
 )
 
-// requirement is a compiled JwtRequirement.
+// A requirement is a compiled JwtRequirement.
 type requirement struct {
 	kind      requirementKind
 	provider  *provider
-	audiences audienceList // in place of the provider's
+	audiences audienceList // overrides the provider's audiences
 	children  []requirement
-	// orMissing belongs to anyOf, orFailed to anyProvider too, which never needs a token.
+	// allowMissing applies to requireAny. allowFailed applies to requireAny and
+	// to requireIfPresent, which always allows a missing token.
 	allowMissing, allowFailed bool
 }
 
-// compileRequirement finds the providers that a requirement names.
+// compileRequirement compiles c and resolves the provider names in it.
 func (f *httpFilter) compileRequirement(c *jwtv3.JwtRequirement) (r requirement, err error) {
 	switch t := c.GetRequiresType().(type) {
 	case nil:
@@ -73,7 +77,9 @@ func (f *httpFilter) compileRequirements(list []*jwtv3.JwtRequirement) ([]requir
 	return xdsvalue.CompileEach("requirements[%d]: %w", list, f.compileRequirement)
 }
 
-// compileAny takes out the parts that only allow something: they say what a token that is missing, or that all others refuse, means.
+// compileRequiresAny compiles the list of a requires_any. Its allow_missing and
+// allow_missing_or_failed entries become flags instead of children. They
+// determine the result if the token is missing or all other entries reject it.
 func (f *httpFilter) compileRequiresAny(list []*jwtv3.JwtRequirement) (r requirement, err error) {
 	r.kind = requireAny
 	var real []*jwtv3.JwtRequirement
@@ -94,7 +100,8 @@ func (f *httpFilter) compileRequiresAny(list []*jwtv3.JwtRequirement) (r require
 	return r, err
 }
 
-// met asks whether the request has what is required. The status says what is wrong, in the words that Envoy would choose.
+// evaluate returns statusValid if the request of c meets the requirement.
+// Otherwise it returns the failure status that Envoy would report.
 func (r *requirement) evaluate(c *requestCheck) verifyStatus {
 	switch r.kind {
 	case requireOneProvider:
@@ -113,7 +120,10 @@ func (r *requirement) evaluate(c *requestCheck) verifyStatus {
 	return statusValid
 }
 
-// any prefers to tell what is wrong with a token over that it is another issuer's, and that over that there is none.
+// evaluateAny evaluates a requires_any, which succeeds if any child succeeds.
+// If all children fail, it returns the most specific status. An invalid token
+// takes precedence over an unknown issuer, which takes precedence over a
+// missing token.
 func (r *requirement) evaluateAny(c *requestCheck) verifyStatus {
 	worst := statusMissing
 	for i := range r.children {
@@ -131,10 +141,13 @@ func (r *requirement) evaluateAny(c *requestCheck) verifyStatus {
 	return worst
 }
 
-// usual is how many tokens a request has at most, usually: for so many no memory is taken.
+// typicalMaxTokens is the number of tokens per request that can be extracted
+// without allocating. Requests rarely have more.
 const typicalMaxTokens = 4
 
-// byProvider asks for a token of one provider. All that are where it looks must be good, or the endpoint might use a bad one.
+// evaluateProvider requires a valid token from r.provider. All tokens in the
+// provider's locations must be valid, because the upstream might otherwise use
+// an invalid one.
 func (r *requirement) evaluateProvider(c *requestCheck) verifyStatus {
 	p := r.provider
 	p.removeOutputHeaders(c.exchange.Request)
@@ -153,7 +166,8 @@ func (r *requirement) evaluateProvider(c *requestCheck) verifyStatus {
 	return statusValid
 }
 
-// byAnybody looks at the tokens of all providers, of which none is required.
+// evaluateIfPresent verifies the tokens that the request has in any provider's
+// locations. It succeeds if there are no tokens.
 func (r *requirement) evaluateIfPresent(c *requestCheck) verifyStatus {
 	var list [typicalMaxTokens]extractedToken
 	tokens := c.filter.locations.findTokens(c.exchange.Request, list[:0])
@@ -183,7 +197,10 @@ func (r *requirement) evaluateIfPresent(c *requestCheck) verifyStatus {
 	return first
 }
 
-// issuedBy finds the provider of a token's issuer, or else the first one that takes any.
+// providerForToken parses the token text and returns the provider for its
+// issuer. If there is none, it returns the first provider, by name, that
+// accepts any issuer. On failure, it returns f.soleProvider, which may be nil,
+// and the failure status.
 func (f *httpFilter) providerForToken(text string) (*provider, verifyStatus) {
 	t, s := parseToken(text)
 	if s != statusValid {
@@ -204,7 +221,8 @@ func (f *httpFilter) providerForToken(text string) (*provider, verifyStatus) {
 	return other, statusValid
 }
 
-// fail notes a status in the metadata, if the provider wants that. nil: nobody does.
+// recordFailure writes s to the dynamic metadata if p sets
+// failed_status_in_metadata, and returns s. p may be nil.
 func (c *requestCheck) recordFailure(p *provider, s verifyStatus) verifyStatus {
 	if p != nil && p.failedStatusKey != "" {
 		c.exchange.Metadata.Set(metadataNamespace, p.failedStatusKey,

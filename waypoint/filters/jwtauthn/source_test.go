@@ -9,7 +9,8 @@ import (
 	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
 )
 
-// How keys are fetched, by the fields of remote_jwks. What is not set has Envoy's defaults.
+// TestNewJWKSSource verifies how the fields of remote_jwks are compiled. Unset
+// fields get Envoy's defaults.
 func TestNewJWKSSource(t *testing.T) {
 	plain := jwksSource{
 		cluster: "c", scheme: "https", authority: "keys:1", path: "/k?a=1", timeout: defaultFetchTimeout,

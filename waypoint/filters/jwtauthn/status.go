@@ -1,6 +1,8 @@
 package jwtauthn
 
-// status is what became of a token, or of a requirement. The numbers are those of Envoy's Status, which failed_status_in_metadata shows.
+// A verifyStatus is the result of verifying a token or evaluating a
+// requirement. The numeric values equal those of Envoy's Status, because
+// failed_status_in_metadata exposes them.
 type verifyStatus uint8
 
 const (
@@ -38,7 +40,8 @@ const (
 	statusFetchFailed verifyStatus = 40
 )
 
-// texts are Envoy's, which clients get as the body and which stand in the response code details.
+// statusMessages holds Envoy's message for each status. The message is sent as
+// the response body and appears in the response code details.
 var statusMessages = [...]string{
 	statusValid:              "OK",
 	statusMissing:            "Jwt is missing",

@@ -9,20 +9,22 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 )
 
-// maxNesting bounds the JSON of a token: what is in another thing counts as one more. It is the limit of Envoy's parser.
+// maxJSONDepth limits the nesting depth of the objects and lists in a token's
+// JSON. It equals the limit of Envoy's parser.
 const maxJSONDepth = 100
 
-// token is a JWT that has been read, but not verified.
+// A parsedToken is a JWT that has been parsed but not verified.
 type parsedToken struct {
 	registeredClaims
-	raw            string // as it came
-	compactJWS     string // all of it; the signature has no padding
-	encodedPayload string // the second section, as it came
+	raw            string // as received
+	compactJWS     string // whole token, without signature padding
+	encodedPayload string // second segment, as received
 	header, claims *structpb.Struct
 	alg, kid       string
 }
 
-// facts are what is asked of a token at each use.
+// registeredClaims holds the standard claims that are checked on every use of a
+// token.
 type registeredClaims struct {
 	issuer, subject      string
 	audiences            []string
@@ -30,7 +32,8 @@ type registeredClaims struct {
 	hasExpiry            bool
 }
 
-// parse reads a token as Envoy does, so that what is wrong with it has the same name.
+// parseToken parses a JWT without verifying it. It follows Envoy's parser, so
+// that a malformed token gets the same status.
 func parseToken(text string) (*parsedToken, verifyStatus) {
 	first, rest, _ := strings.Cut(text, ".")
 	second, third, _ := strings.Cut(rest, ".")
@@ -71,7 +74,8 @@ func parseToken(text string) (*parsedToken, verifyStatus) {
 	return t, statusValid
 }
 
-// readClaims takes out what every token is asked for.
+// parseRegisteredClaims checks the types of the standard claims in t.claims and
+// fills in t.registeredClaims.
 func (t *parsedToken) parseRegisteredClaims() verifyStatus {
 	var ok bool
 	if t.issuer, ok = stringField(t.claims, "iss"); !ok {
@@ -112,7 +116,8 @@ func (t *parsedToken) parseRegisteredClaims() verifyStatus {
 	return statusValid
 }
 
-// current compares the token's times with the clock, in Unix seconds.
+// checkTimes checks the token's nbf and exp claims against now, which is in
+// Unix seconds. It tolerates a clock skew of skew seconds.
 func (t *registeredClaims) checkTimes(now, skew uint64) verifyStatus {
 	if now+skew < t.notBefore {
 		return statusNotYetValid
@@ -123,10 +128,13 @@ func (t *registeredClaims) checkTimes(now, skew uint64) verifyStatus {
 	return statusValid
 }
 
-// space is what Envoy's decoder skips. No signature is good for a token that has some (see verify).
+// asciiWhitespace holds the characters that Envoy's base64 decoder skips. A
+// token that contains any of them always fails signature verification; see
+// [keySet.verify].
 const asciiWhitespace = " \t\r\n\v\f"
 
-// decode takes base64url, with its padding or without.
+// decodeSegment decodes one base64url segment of a token, with or without
+// padding. It returns false if the segment is invalid.
 func decodeSegment(section string) ([]byte, bool) {
 	if strings.ContainsAny(section, asciiWhitespace) {
 		section = strings.Join(strings.Fields(section), "")
@@ -141,7 +149,9 @@ func decodeSegment(section string) ([]byte, bool) {
 	return b, err == nil
 }
 
-// object reads a JSON object. One that names a field twice is none: who reads it later could take the other value.
+// parseJSONObject parses b as a JSON object. It returns false if b is invalid,
+// is nested too deeply, or has a duplicate key. With a duplicate key, a later
+// reader of the token could use the other value.
 func parseJSONObject(b []byte) (*structpb.Struct, bool) {
 	s := &structpb.Struct{}
 	if jsonDepth(b) > maxJSONDepth || protojson.Unmarshal(b, s) != nil {
@@ -150,7 +160,8 @@ func parseJSONObject(b []byte) (*structpb.Struct, bool) {
 	return s, true
 }
 
-// nesting is how deep the objects and lists of a JSON text are.
+// jsonDepth returns the maximum nesting depth of the objects and lists in the
+// JSON document b.
 func jsonDepth(b []byte) (deepest int) {
 	depth, quoted := 0, false
 	for i := 0; i < len(b); i++ {
@@ -170,7 +181,8 @@ func jsonDepth(b []byte) (deepest int) {
 	return deepest
 }
 
-// stringOf returns a string, "" if there is none; false: it is something else.
+// stringField returns the named string field of s, or "" if the field is
+// absent. It returns false if the field has another type.
 func stringField(s *structpb.Struct, name string) (string, bool) {
 	switch v := s.GetFields()[name].GetKind().(type) {
 	case nil:
@@ -181,7 +193,9 @@ func stringField(s *structpb.Struct, name string) (string, bool) {
 	return "", false
 }
 
-// seconds returns a point in time, 0 if there is none.
+// unixTimeField returns the named field of s as Unix seconds, or 0 if the field
+// is absent. It returns the status noNumber if the field is not a number, and
+// outOfRange if the number is negative or too large.
 func unixTimeField(s *structpb.Struct, name string, noNumber, outOfRange verifyStatus) (uint64, verifyStatus) {
 	switch v := s.GetFields()[name].GetKind().(type) {
 	case nil:

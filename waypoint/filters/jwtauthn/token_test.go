@@ -12,7 +12,8 @@ import (
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 )
 
-// Each section of a token has its own complaint.
+// TestTokenSegmentErrors verifies that each malformed segment of a token has a
+// distinct status.
 func TestTokenSegmentErrors(t *testing.T) {
 	encode := func(s string) string { return base64.RawURLEncoding.EncodeToString([]byte(s)) }
 	header, claims := encode(`{"alg":"RS256"}`), encode(`{}`)
@@ -33,7 +34,8 @@ func TestTokenSegmentErrors(t *testing.T) {
 	}
 }
 
-// Only brackets outside of strings count, and only while they are open.
+// TestJSONDepth verifies that only open brackets outside of strings add to the
+// depth.
 func TestJSONDepth(t *testing.T) {
 	for text, want := range map[string]int{
 		`1`: 0, `{}`: 1, `[[],[],[]]`: 2, `[{},{},{}]`: 2, `[[[]],[]]`: 3, `[1,[2,[3]]]`: 3,
@@ -45,7 +47,8 @@ func TestJSONDepth(t *testing.T) {
 	}
 }
 
-// changedKey is the JWKS with the key of an algorithm, some of whose members are set, or removed by nil.
+// modifiedJWKS returns a JWKS with the key for alg, after setting the given
+// members on the key. A nil value removes the member.
 func modifiedJWKS(t *testing.T, alg string, members map[string]any) []byte {
 	t.Helper()
 	var set map[string][]map[string]any
@@ -64,7 +67,9 @@ func modifiedJWKS(t *testing.T, alg string, members map[string]any) []byte {
 	return text
 }
 
-// A key verifies the tokens that name it. What it does not say of itself is open, save its curve: that of its algorithm, or P-256.
+// TestKeyMatchingByKidAndAlg verifies that a key verifies tokens with a
+// matching kid and alg, and that an unset kid or alg matches any token. An
+// unset curve defaults to that of the key's algorithm, or to P-256.
 func TestKeyMatchingByKidAndAlg(t *testing.T) {
 	for _, c := range []struct {
 		alg     string
@@ -91,7 +96,9 @@ func TestKeyMatchingByKidAndAlg(t *testing.T) {
 	}
 }
 
-// A token that names a key is not verified by another one of the set. One that names none may be any key's.
+// TestKidRestrictsVerificationKey verifies that a token with a kid is not
+// verified by another key of the set. A token without a kid may be verified by
+// any key.
 func TestKidRestrictsVerificationKey(t *testing.T) {
 	i := sharedTestIssuer()
 	set, err := parseJWKS([]byte(`{"keys":[{"kty":"oct","kid":"a","k":"` + strings.Repeat("A", 44) + `"},` +
@@ -104,7 +111,8 @@ func TestKidRestrictsVerificationKey(t *testing.T) {
 		i.sign(t, "HS256", `{}`, "kid", "a"):      statusVerificationFailed,
 		i.sign(t, "HS256", `{}`, "jwk", "no key"): statusVerificationFailed,
 		signCompact(t, jose.SigningKey{Algorithm: jose.HS256, Key: i["HS256"]}, `{}`, nil): statusValid,
-		i.sign(t, "HS256", `{}`) + "\n": statusVerificationFailed, // base64 would skip it
+		// base64 decoding would skip the newline.
+		i.sign(t, "HS256", `{}`) + "\n": statusVerificationFailed,
 	} {
 		token, _ := parseToken(text)
 		if got := set.verify(token); got != want {
@@ -113,7 +121,8 @@ func TestKidRestrictsVerificationKey(t *testing.T) {
 	}
 }
 
-// Keys that nothing can be verified with are left out, and the error says why.
+// TestUnusableKeyErrors verifies that keys that cannot verify any token are
+// rejected with an error that gives the reason.
 func TestUnusableKeyErrors(t *testing.T) {
 	for _, c := range []struct {
 		alg     string
@@ -133,7 +142,8 @@ func TestUnusableKeyErrors(t *testing.T) {
 	}
 }
 
-// A verified token counts towards the bound with all that is kept of it, and is not verified again.
+// TestCachedTokenSize verifies that a cached token's size includes all of its
+// headers and metadata, and that a cached token is not verified again.
 func TestCachedTokenSize(t *testing.T) {
 	w := newTestEnv(nil)
 	token := w.sign(t, "HS256", `{"iss":"me","list":["abc",1]}`)
@@ -156,7 +166,8 @@ func TestCachedTokenSize(t *testing.T) {
 	}
 }
 
-// A generation of tokens takes 4 MiB. A token that is verified again takes the place of what was known of it.
+// TestTokenCacheGenerations verifies that each cache generation holds 4 MiB,
+// and that a token that is verified again replaces its previous entry.
 func TestTokenCacheGenerations(t *testing.T) {
 	var c tokenCache
 	put := func(n int) *verifiedToken {
@@ -181,7 +192,9 @@ func TestTokenCacheGenerations(t *testing.T) {
 	}
 }
 
-// The log says what a refused token says of itself. It blames the keys only where they could not be fetched.
+// TestRejectionReasonIncludesClaims verifies that the logged reason quotes the
+// claims of a rejected token. It must blame the keys only if they could not be
+// fetched.
 func TestRejectionReasonIncludesClaims(t *testing.T) {
 	w := newTestEnv(nil)
 	f := w.buildFilter(t, w.providerJSON(t, ""), "")
@@ -190,7 +203,8 @@ func TestRejectionReasonIncludesClaims(t *testing.T) {
 			`{"iss":"me"}`): `Jwks doesn't have key to match kid or alg from Jwt; issuer "me"`,
 		w.sign(t, "HS256", `{"iss":"me","exp":1}`): `Jwt is expired since 1970-01-01 00:00:01 UTC; issuer "me"`,
 		w.sign(t, "HS256",
-			`{"iss":"me","nbf":1e18}`): `Jwt not yet valid, valid from 36812-02-20 00:36:16 UTC; issuer "me"`, // dates end there
+			// Later dates are clamped.
+			`{"iss":"me","nbf":1e18}`): `Jwt not yet valid, valid from 36812-02-20 00:36:16 UTC; issuer "me"`,
 	} {
 		x := New("GET", "/", bearerHeader(token))
 		f.Request(x)

@@ -10,13 +10,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/xdsvalue"
 )
 
-// shortestFill is the shortest fill_interval that Envoy takes.
+// minFillInterval is the shortest fill_interval that Envoy accepts.
 const minFillInterval = 50 * time.Millisecond
 
-// size is a compiled TokenBucket.
+// A bucketConfig is a compiled TokenBucket message.
 type bucketConfig struct {
 	maxTokens float64
-	rate      float64 // tokens per nanosecond; they come evenly, not all at the end of fill_interval
+	// rate is the number of tokens added per nanosecond. Tokens are added
+	// continuously, not at the end of each fill_interval.
+	rate float64
 }
 
 func newBucketConfig(c *typev3.TokenBucket) (bucketConfig, error) {
@@ -28,22 +30,27 @@ func newBucketConfig(c *typev3.TokenBucket) (bucketConfig, error) {
 	return bucketConfig{maxTokens: float64(c.GetMaxTokens()), rate: perFill / float64(interval)}, nil
 }
 
-// bucket holds tokens; each request takes one, or is limited. It begins full.
+// A bucket is a token bucket. It starts full, and a request that finds no token
+// is rate limited.
 type bucket struct {
 	bucketConfig
 	mu         sync.Mutex
 	tokens     float64
-	lastRefill time.Duration // when there were that many
+	lastRefill time.Duration // time at which tokens was computed
 }
 
 func newBucket(s bucketConfig, now time.Duration) *bucket {
 	return &bucket{bucketConfig: s, tokens: s.maxTokens, lastRefill: now}
 }
 
-// rounding is how much less than a whole token counts as one: tokens are added in small parts.
+// tokenEpsilon is the amount by which a token may be incomplete and still count
+// as whole. It compensates for the rounding errors of adding tokens in small
+// fractions.
 const tokenEpsilon = 1e-6
 
-// take takes n tokens, or none if there are fewer. A request that costs nothing gets nothing, and is limited, as in Envoy.
+// take removes n tokens and returns true, or removes nothing and returns false
+// if fewer are available. As in Envoy, it returns false if n is 0, so a request
+// that costs nothing is rate limited.
 func (b *bucket) take(n float64, now time.Duration) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -55,7 +62,8 @@ func (b *bucket) take(n float64, now time.Duration) bool {
 	return true
 }
 
-// fill adds what has come since the last time. mu is held.
+// refill adds the tokens that have accrued since the last refill. The caller
+// must hold b.mu.
 func (b *bucket) refill(now time.Duration) {
 	if now > b.lastRefill {
 		b.tokens = min(b.tokens+float64(now-b.lastRefill)*b.rate, b.maxTokens)
@@ -63,7 +71,8 @@ func (b *bucket) refill(now time.Duration) {
 	}
 }
 
-// look returns the number of whole tokens, and in how many seconds there is one.
+// peek returns the number of whole tokens in the bucket, and the number of
+// seconds until a token is available.
 func (b *bucket) peek(now time.Duration) (remaining uint64, seconds int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -75,7 +84,8 @@ func (b *bucket) peek(now time.Duration) (remaining uint64, seconds int64) {
 	return 0, int64((next + time.Second - 1) / time.Second)
 }
 
-// full tells whether the bucket was, at an earlier moment, as a new one would be, and has not been used since.
+// isIdleSince reports whether the bucket was full at cutoff and has not been
+// used since then.
 func (b *bucket) isIdleSince(cutoff time.Duration) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()

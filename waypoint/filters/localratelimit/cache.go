@@ -8,8 +8,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// memory keeps the buckets of all configurations, so that a push does not fill them again. What is compiled anew finds the place of its
-// predecessor by the filter's name, by where in the routes it stands, and by what it says about buckets.
+// A limiterCache keeps the buckets of all configurations, so that a push does
+// not refill them. A recompiled configuration finds its predecessor's limiters
+// by the filter's name or the location in the route configuration, together
+// with the bucket-related fields.
 type limiterCache struct {
 	filter.WeakCache[string, limiterSet]
 }
@@ -21,30 +23,40 @@ func (m *limiterCache) getOrCreateSet(key string) *limiterSet {
 	return p
 }
 
-// place has a limiter for each filter chain, because chains with the same filters share them: in Envoy each has filters of its own, and
-// so each port of a service its own count.
+// A limiterSet holds the limiters of one configuration, with a separate limiter
+// for each filter chain. Chains with identical filters share a filter instance
+// in this proxy. In Envoy each chain has separate instances, so each Service
+// port is limited separately.
 type limiterSet struct {
 	mu             sync.RWMutex
 	byKey          map[limiterKey]*limiter
-	sweepThreshold int // how many there may be before those that count nothing are looked for
+	sweepThreshold int // size that triggers the next sweep
 
-	connBytes      atomic.Int64 // that the limiters of connections take
-	connBytesLimit atomic.Int64 // that they may take before some have to go; 0: mostBytes
+	connBytes atomic.Int64 // memory used by per-connection limiters
+	// connBytesLimit is the value of connBytes above which limiters are
+	// evicted. Zero means maxConnBytes.
+	connBytesLimit atomic.Int64
 }
 
-// whose says what a limiter counts.
+// A limiterKey identifies the filter chain, and optionally the connection,
+// whose requests a limiter counts.
 type limiterKey struct {
 	chain  string
-	connID uint64 // 0: all connections
+	connID uint64 // 0 for all connections
 }
 
 const (
-	// firstSweep is how many limiters a place holds at least before it looks for idle ones.
+	// minSweepThreshold is the minimum number of limiters that a set holds
+	// before it is swept for idle limiters.
 	minSweepThreshold = 64
-	// idleFor is for how long a limiter must have had all of its tokens before it goes: a request that has just found it may take one.
+	// idleTimeout is how long a limiter's buckets must have been full before
+	// the limiter is removed. The delay is needed because a request that has
+	// just looked the limiter up may still take a token.
 	idleTimeout = time.Minute
-	// mostBytes bounds what the limiters of connections take: of more, some begin anew. It is enough for 30,000 connections with a bucket each, or for
-	// 1,000 with 150.
+	// maxConnBytes limits the memory used by the per-connection limiters of a
+	// set. Above this limit, some limiters are evicted and later start with
+	// full buckets. It is enough for 30,000 connections with one bucket each,
+	// or for 1,000 connections with 150 buckets each.
 	maxConnBytes = 16 << 20
 )
 
@@ -72,7 +84,9 @@ func (p *limiterSet) limiterFor(w limiterKey, config *limitConfig, now time.Dura
 	return l
 }
 
-// sweep drops the limiters that are as new ones would be, and if the others take too much, some of these, but not the one that is asked for. mu is held.
+// sweep removes the idle limiters. If the remaining limiters use too much
+// memory, it also evicts some per-connection limiters, but not the limiter for
+// keep. The caller must hold p.mu.
 func (p *limiterSet) sweep(now time.Duration, keep limiterKey) {
 	drop := func(w limiterKey, l *limiter) {
 		delete(p.byKey, w)
@@ -94,7 +108,9 @@ func (p *limiterSet) sweep(now time.Duration, keep limiterKey) {
 		}
 	}
 	p.sweepThreshold = 2 * len(p.byKey)
-	p.connBytesLimit.Store(max(maxConnBytes, p.connBytes.Load()/4*5)) // a single connection may have more: it is not looked at each time
+	// A single connection can exceed maxConnBytes. Raising the limit avoids a
+	// sweep on each of its requests.
+	p.connBytesLimit.Store(max(maxConnBytes, p.connBytes.Load()/4*5))
 }
 
 func (p *limiterSet) isOverBudget() bool {

@@ -9,7 +9,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// limits is a configuration with a limit for each of n paths, and for each user, by connection.
+// perConnectionConfig returns a per-connection configuration with a limit for
+// each of n paths and a wildcard limit for users.
 func perConnectionConfig(n int) string {
 	var b strings.Builder
 	for i := range n {
@@ -30,7 +31,10 @@ func requestFromConn(conn uint64, headers ...string) func() *filter.Exchange {
 	}
 }
 
-// Connections take memory for the limits that they meet, and together no more than the bound. Beyond that some begin anew; the one that asks does not.
+// TestPerConnectionMemoryIsBounded verifies that a connection uses memory only
+// for the limits that its requests match, and that the total stays below
+// maxConnBytes. Eviction must not reset the limiter of the current request's
+// connection.
 func TestPerConnectionMemoryIsBounded(t *testing.T) {
 	w := newFixture(t)
 	f := w.buildFilter(perConnectionConfig(1000))
@@ -61,7 +65,8 @@ func heapAlloc() int64 {
 	return int64(m.HeapAlloc)
 }
 
-// The first request of a connection, which meets one of many limits.
+// BenchmarkNewConnection measures the first request of a connection, which
+// matches one of many limits.
 func BenchmarkNewConnection(b *testing.B) {
 	for _, n := range []int{10, 100, 1000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {

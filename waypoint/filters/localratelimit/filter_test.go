@@ -23,13 +23,15 @@ import (
 
 const (
 	filterName = "envoy.filters.http.local_ratelimit"
-	// always is filter_enabled and filter_enforced.
+	// alwaysEnforced sets filter_enabled and filter_enforced to 100%.
 	alwaysEnforced = `"filter_enabled":{"default_value":{"numerator":100}},"filter_enforced":{"default_value":{"numerator":100}}`
-	// two is a bucket of two tokens, of which one comes back in half a minute.
+	// twoTokenBucket configures a bucket of two tokens that gains one token
+	// every 30 seconds.
 	twoTokenBucket = `"token_bucket":{"max_tokens":2,"tokens_per_fill":2,"fill_interval":"60s"}`
 )
 
-// world has a clock that stands still.
+// A fixture compiles filters that use a manually advanced clock and scripted
+// random numbers.
 type fixture struct {
 	t            testing.TB
 	compiler     filter.Compiler[filter.HTTP]
@@ -64,14 +66,16 @@ func (w *fixture) buildRouteConfig(place, config string) any {
 	return r
 }
 
-// request is one through a chain; what a test changes comes before it is sent.
+// newRequest returns a request on the named filter chain. A test can modify it
+// before sending it.
 func newRequest(chain string, headers ...string) *filter.Exchange {
 	x := New("GET", "/", headers...)
 	x.Record.FilterChain = chain
 	return x
 }
 
-// pass sends a request and says what became of it: its status, and headers of the answer.
+// sendRequest runs x through f and returns the response status followed by the
+// response headers.
 func sendRequest(f *httpFilter, x *filter.Exchange) string {
 	status := 200
 	x.Response = &message.Head{}
@@ -91,7 +95,8 @@ func sendRequest(f *httpFilter, x *filter.Exchange) string {
 	return out
 }
 
-// many sends requests of one kind and lists their outcomes.
+// sendRequests sends n requests created by x and returns their results,
+// separated by spaces.
 func sendRequests(n int, f *httpFilter, x func() *filter.Exchange) string {
 	var all []string
 	for range n {
@@ -126,7 +131,7 @@ func TestBucketLimitsAndRefills(t *testing.T) {
 	w.expect(sendRequests(1, f, defaultRequest), "429")
 	w.now += time.Second
 	w.expect(sendRequests(2, f, defaultRequest), "200 429")
-	w.now += time.Hour // no more than there is room for
+	w.now += time.Hour // tokens are capped at max_tokens
 	w.expect(sendRequests(3, f, defaultRequest), "200 200 429")
 	w.expectCounters(map[string]uint64{"enabled": 9, "ok": 5, "rate_limited": 4, "enforced": 4, "shadow_mode": 0})
 
@@ -140,7 +145,8 @@ func TestBucketLimitsAndRefills(t *testing.T) {
 	}
 }
 
-// A filter does nothing unless it is told how many requests to limit, and one without a bucket has nothing to limit them by.
+// TestDefaultsLimitNothing verifies that the filter limits nothing without
+// filter_enabled, or without a bucket.
 func TestDefaultsLimitNothing(t *testing.T) {
 	w := newFixture(t)
 	w.expect(sendRequests(3, w.buildFilter(twoTokenBucket), defaultRequest), "200 200 200")
@@ -179,7 +185,9 @@ func TestCustomLocalReply(t *testing.T) {
 		t.Errorf("gRPC status %d", code)
 	}
 	w.expect(sendRequests(1, w.buildFilter(twoTokenBucket+`,`+alwaysEnforced+`,"status":{"code":302}`), defaultRequest),
-		"429") // a status below 400 is none; the bucket is the same
+		// A status below 400 is ignored. The new filter shares the empty
+		// bucket.
+		"429")
 }
 
 func TestRateLimitHeaders(t *testing.T) {
@@ -191,7 +199,8 @@ func TestRateLimitHeaders(t *testing.T) {
 		"0 x-ratelimit-reset=30 429 retry-after=30 "+limit+"0 x-ratelimit-reset=30")
 }
 
-// Chains share filters, and have buckets of their own.
+// TestBucketsArePerFilterChain verifies that filter chains have separate
+// buckets even though they share a filter instance.
 func TestBucketsArePerFilterChain(t *testing.T) {
 	w := newFixture(t)
 	f := w.buildFilter(twoTokenBucket + `,` + alwaysEnforced)
@@ -230,7 +239,8 @@ func TestPerRouteBuckets(t *testing.T) {
 	}
 }
 
-// A push compiles everything that has changed anew. What the configuration says about buckets has not, so they stay as they are.
+// TestBucketsSurvivePush verifies that a recompiled filter keeps its buckets if
+// the bucket-related fields are unchanged.
 func TestBucketsSurvivePush(t *testing.T) {
 	w := newFixture(t)
 	f := w.buildFilter(twoTokenBucket + `,` + alwaysEnforced)
@@ -242,9 +252,9 @@ func TestBucketsSurvivePush(t *testing.T) {
 	w.expect(sendRequests(1, f2, defaultRequest)+" "+sendRequests(1, f2, onRoute), "503 429")
 	w.expect(sendRequests(1, w.buildFilter(`"token_bucket":{"max_tokens":3,"fill_interval":"60s"},`+alwaysEnforced),
 		defaultRequest), "200")
-	runtime.KeepAlive(f) // the old configuration is in force until the new one is
+	runtime.KeepAlive(f) // the old config stays active during a push
 
-	// When nobody uses a configuration any more, its buckets go.
+	// The buckets of a configuration are released when it is no longer in use.
 	m := w.buildFilter(twoTokenBucket).cache
 	for range 100 {
 		runtime.GC()
@@ -256,7 +266,8 @@ func TestBucketsSurvivePush(t *testing.T) {
 	t.Errorf("%d places are still there", m.Len())
 }
 
-// A place forgets the limiters that are as new ones would be, so connections and services that are gone take no memory.
+// TestIdleLimitersAreRemoved verifies that limiters with full, unused buckets
+// are removed, so that closed connections and deleted services use no memory.
 func TestIdleLimitersAreRemoved(t *testing.T) {
 	w := newFixture(t)
 	f := w.buildFilter(twoTokenBucket + `,` + alwaysEnforced)
@@ -266,7 +277,7 @@ func TestIdleLimitersAreRemoved(t *testing.T) {
 	for i := range minSweepThreshold {
 		sendRequests(1, f, chain(i))
 	}
-	w.now += 2 * time.Minute // a token more, and a minute without use
+	w.now += 2 * time.Minute // refill, then a minute of idle time
 	sendRequests(2, f, chain(0))
 	sendRequests(1, f, chain(minSweepThreshold))
 	if n := len(f.settings.limiters.byKey); n != 2 {
@@ -323,17 +334,18 @@ func TestDescriptors(t *testing.T) {
 				}
 			}
 		}
-		send("200 429", "x-path", "/slow")  // takes one of the seven, too
-		send("200 200", "x-path", "/other") // two
-		send("200 200", "x-shadow", "1")    // two: this limit only counts
+		send("200 429", "x-path", "/slow")  // also takes 1 of the 7 default tokens
+		send("200 200", "x-path", "/other") // takes 2 default tokens
+		send("200 200", "x-shadow", "1")    // takes 2; a shadow limit only counts
 		w.expectCounters(map[string]uint64{"shadow_mode": 1, "rate_limited": 2, "enforced": 1})
-		send("200 429", "x-user", "joe") // one
-		send("200 429", "x-user", "jim") // one, the last
-		send("429", "x-user", "ann")     // of the bucket for all
+		send("200 429", "x-user", "joe") // takes 1
+		send("200 429", "x-user", "jim") // takes the last one
+		send("429", "x-user", "ann")     // limited by the default bucket
 	}
 }
 
-// Of a limit with any value, those values are remembered that came last.
+// TestWildcardBucketsAreEvictedLRU verifies that a wildcard descriptor keeps
+// the buckets of the most recently seen values.
 func TestWildcardBucketsAreEvictedLRU(t *testing.T) {
 	w := newFixture(t)
 	f := w.buildFilter(
@@ -347,7 +359,8 @@ func TestWildcardBucketsAreEvictedLRU(t *testing.T) {
 	w.expect(got, "joe passes, joe does not, jim passes, joe does not, ann passes, jim passes, joe passes, ")
 }
 
-// However many come at once, as many pass as there are tokens.
+// TestConcurrentRequestsRespectLimit verifies that exactly as many concurrent
+// requests pass as there are tokens.
 func TestConcurrentRequestsRespectLimit(t *testing.T) {
 	w := newFixture(t)
 	f := w.buildFilter(`"token_bucket":{"max_tokens":100,"fill_interval":"60s"},` + alwaysEnforced)

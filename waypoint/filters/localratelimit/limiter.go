@@ -15,25 +15,27 @@ import (
 	ratelimitv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/common/ratelimit/v3"
 )
 
-// plan is what a configuration says about buckets. It is immutable.
+// A limitConfig holds the bucket-related part of a filter's configuration. It
+// is immutable.
 type limitConfig struct {
-	defaultConfig        *bucketConfig // token_bucket; nil: there is none
+	defaultConfig        *bucketConfig // token_bucket, or nil if unset
 	alwaysConsumeDefault bool          // always_consume_default_token_bucket
 	indexByKey           map[string]int
 	limits               []descriptorLimit
-	wildcardIndexes      []int  // those of limits with an entry whose value may be any
+	wildcardIndexes      []int  // indexes of the limits with a wildcard
 	maxDynamicBuckets    uint32 // max_dynamic_descriptors
 }
 
-// limit is one of descriptors, with its bucket.
+// A descriptorLimit is one entry of the descriptors field, with the
+// configuration of its bucket.
 type descriptorLimit struct {
 	bucketConfig
-	entries     []route.DescriptorEntry // a value of "" is any
-	shadow      bool                    // shadow_mode: it counts, and limits nothing
-	hasWildcard bool                    // a value may be any
+	entries     []route.DescriptorEntry // an empty value is a wildcard
+	shadow      bool                    // count requests but do not limit them
+	hasWildcard bool
 }
 
-// addLimits compiles descriptors.
+// addLimits compiles the descriptors field, given as list, into p.
 func (p *limitConfig) addLimits(list []*ratelimitv3.LocalRateLimitDescriptor) error {
 	p.indexByKey = map[string]int{}
 	for i, c := range list {
@@ -50,7 +52,9 @@ func (p *limitConfig) addLimits(list []*ratelimitv3.LocalRateLimitDescriptor) er
 		if _, duplicate := p.indexByKey[key]; duplicate {
 			return fmt.Errorf("descriptors[%d]: duplicate descriptor entries", i)
 		}
-		p.indexByKey[key] = i // a wildcard, too, so that it is found when it comes again; no request has such a value
+		// Wildcard limits are indexed too, so that duplicates are detected. No
+		// request has an empty descriptor value.
+		p.indexByKey[key] = i
 		if l.hasWildcard {
 			p.wildcardIndexes = append(p.wildcardIndexes, i)
 		}
@@ -59,7 +63,8 @@ func (p *limitConfig) addLimits(list []*ratelimitv3.LocalRateLimitDescriptor) er
 	return nil
 }
 
-// appendKey adds a text that only equal entries have.
+// appendKey appends to b an unambiguous encoding of entries, for use as a map
+// key.
 func appendKey(b []byte, entries []route.DescriptorEntry) []byte {
 	for _, e := range entries {
 		b = append(binary.AppendUvarint(b, uint64(len(e.Key))), e.Key...)
@@ -68,31 +73,36 @@ func appendKey(b []byte, entries []route.DescriptorEntry) []byte {
 	return b
 }
 
-// matches tells whether a request's entries are those of the limit, whose empty values are any.
+// matches reports whether a request's descriptor entries match l. An empty
+// value in l matches any value.
 func (l *descriptorLimit) matches(entries []route.DescriptorEntry) bool {
 	return slices.EqualFunc(l.entries, entries, func(want, got route.DescriptorEntry) bool {
 		return want.Key == got.Key && (want.Value == "" || want.Value == got.Value)
 	})
 }
 
-// limiter is the state that goes with a plan. A limit has its bucket from the first request that it is for: until then it would be full.
+// A limiter holds the token buckets for a [limitConfig]. A descriptor's bucket
+// is created by the first matching request, because it would be full until
+// then.
 type limiter struct {
 	*limitConfig
 	defaultBucket *bucket
 
 	mu              sync.Mutex
-	exactBuckets    map[int]*bucket    // of limits
-	wildcardBuckets map[int]*bucketLRU // of those with a value that may be any
-	// bytes is what the limiter takes in memory. It counts in total as long as the place has the limiter.
+	exactBuckets    map[int]*bucket    // keyed by index into limits
+	wildcardBuckets map[int]*bucketLRU // keyed by index into limits
+	// bytes is the limiter's estimated memory use. It is included in totalBytes
+	// as long as the limiter is in its [limiterSet].
 	bytes      int
-	totalBytes *atomic.Int64 // nil: nobody counts, or not any more
+	totalBytes *atomic.Int64 // nil if memory is not, or no longer, tracked
 }
 
-// What state takes in memory, some of it in maps.
+// These constants estimate the memory use of a limiter's parts in bytes,
+// including map overhead.
 const (
 	limiterBytes  = 500
 	bucketBytes   = 100
-	lruEntryBytes = 250 // and its key
+	lruEntryBytes = 250 // excluding the key
 )
 
 func newLimiter(p *limitConfig, now time.Duration, total *atomic.Int64) *limiter {
@@ -104,7 +114,8 @@ func newLimiter(p *limitConfig, now time.Duration, total *atomic.Int64) *limiter
 	return l
 }
 
-// add counts memory. mu is held, unless the limiter is new.
+// trackMemory adds n bytes to the limiter's memory estimate. The caller must
+// hold l.mu, unless l is still being constructed.
 func (l *limiter) trackMemory(n int) {
 	if l.totalBytes != nil {
 		l.bytes += n
@@ -112,7 +123,8 @@ func (l *limiter) trackMemory(n int) {
 	}
 }
 
-// end takes the limiter off the place's count.
+// untrackMemory subtracts the limiter's memory from its set's total and stops
+// tracking it.
 func (l *limiter) untrackMemory() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -120,7 +132,8 @@ func (l *limiter) untrackMemory() {
 	l.totalBytes = nil
 }
 
-// bucket returns that of a limit without a value that may be any.
+// exactBucket returns the bucket of limit i, which has no wildcard. It creates
+// the bucket on first use.
 func (l *limiter) exactBucket(i int, now time.Duration) *bucket {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -136,10 +149,11 @@ func (l *limiter) exactBucket(i int, now time.Duration) *bucket {
 	return b
 }
 
-// kinds are the buckets of a limit with a value that may be any: one for each value, for those that came last.
+// A bucketLRU holds the buckets of a wildcard limit, one for each recently seen
+// descriptor value.
 type bucketLRU struct {
 	byKey  map[string]*list.Element
-	recent list.List // of kind, the last one first
+	recent list.List // of *lruEntry, most recently used first
 }
 
 type lruEntry struct {
@@ -147,7 +161,9 @@ type lruEntry struct {
 	*bucket
 }
 
-// bucketFor returns the bucket that such a limit has for the entries of a request, by their key.
+// wildcardBucket returns the bucket of the wildcard limit i for the request
+// descriptor encoded in key. It creates the bucket if necessary, and evicts the
+// least recently used bucket if there are too many.
 func (l *limiter) wildcardBucket(i int, key []byte, now time.Duration) *bucket {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -167,7 +183,7 @@ func (l *limiter) wildcardBucket(i int, key []byte, now time.Duration) *bucket {
 	b := &lruEntry{string(key), newBucket(l.limits[i].bucketConfig, now)}
 	k.byKey[b.key] = k.recent.PushFront(b)
 	l.trackMemory(lruEntryBytes + len(b.key))
-	if uint32(k.recent.Len()) > l.maxDynamicBuckets { //nolint:gosec // it is at most one more
+	if uint32(k.recent.Len()) > l.maxDynamicBuckets { // at most maxDynamicBuckets+1
 		old := k.recent.Remove(k.recent.Back()).(*lruEntry).key
 		delete(k.byKey, old)
 		l.trackMemory(-lruEntryBytes - len(old))
@@ -175,7 +191,8 @@ func (l *limiter) wildcardBucket(i int, key []byte, now time.Duration) *bucket {
 	return b.bucket
 }
 
-// full tells whether all buckets were full at an earlier moment, and have not been used since.
+// isIdleSince reports whether all of the limiter's buckets were full at cutoff
+// and have not been used since then.
 func (l *limiter) isIdleSince(cutoff time.Duration) bool {
 	if l.defaultBucket != nil && !l.defaultBucket.isIdleSince(cutoff) {
 		return false
@@ -197,15 +214,17 @@ func (l *limiter) isIdleSince(cutoff time.Duration) bool {
 	return true
 }
 
-// verdict is what became of a request.
+// A decision is the result of checking a request against a limiter.
 type decision struct {
 	limited bool
-	shadow  bool    // not limited, but by a limit that only counts
-	bucket  *bucket // that decided, or the one to tell the client of; nil: there is none
+	shadow  bool // only a shadow-mode limit was exceeded
+	// bucket is the bucket that limited the request, or else the bucket to
+	// describe in the x-ratelimit-* headers. It may be nil.
+	bucket  *bucket
 	headers route.LimitHeaderMode
 }
 
-// match is a bucket that a request has to take from.
+// A bucketMatch is a bucket from which a request must take tokens.
 type bucketMatch struct {
 	*bucket
 	shadow  bool
@@ -213,8 +232,10 @@ type bucketMatch struct {
 	headers route.LimitHeaderMode
 }
 
-// take counts a request, whose descriptors are given: it takes from the bucket of each that is limited, the slowest first, and then from
-// the bucket for all. The first one that is empty limits it; what was taken by then is gone, as in Envoy.
+// take charges a request with the given descriptors. It takes tokens from each
+// matching descriptor's bucket, in order of increasing fill rate, and then from
+// the default bucket. The first empty bucket limits the request. As in Envoy,
+// the tokens taken before that are not returned.
 func (l *limiter) take(descriptors []route.Descriptor, now time.Duration) decision {
 	var matches []bucketMatch
 	for i := range descriptors {
@@ -242,12 +263,13 @@ func (l *limiter) take(descriptors []route.Descriptor, now time.Duration) decisi
 	return l.takeDefault(passed, now)
 }
 
-// takeAll takes from the bucket for all requests. passed is the verdict if there is a token, and tells of that bucket if of no other.
+// takeDefault takes a token from the default bucket. If a token is available,
+// it returns passed, with the default bucket filled in if passed has no bucket.
 func (l *limiter) takeDefault(passed decision, now time.Duration) decision {
 	if l.defaultBucket == nil {
 		return passed
 	}
-	if l.defaultBucket.maxTokens == 0 { // nothing to tell the client of: there will never be a token
+	if l.defaultBucket.maxTokens == 0 { // no token will ever be available
 		return decision{limited: true}
 	}
 	if !l.defaultBucket.take(1, now) {

@@ -12,11 +12,15 @@ import (
 	networkv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/local_ratelimit/v3"
 )
 
-// Network returns the compiler of the filter for connections: each takes a token when it comes, or is closed. One that is open when the filter comes, or
-// changes, takes none.
+// Network returns the compiler of the network filter. Each new connection takes
+// a token and is closed if none is available. Connections that were already
+// open when the filter was added or changed take no token.
 //
-// Configured by: envoy.extensions.filters.network.local_ratelimit.v3.LocalRateLimit. Refuses: nothing that Envoy takes.
-// Writes: details local_ratelimit_close_over_limit; counter local_rate_limit.<stat_prefix>.rate_limited.
+// The filter is configured by
+// envoy.extensions.filters.network.local_ratelimit.v3.LocalRateLimit and
+// accepts every configuration that Envoy accepts. A rejected connection has the
+// details local_ratelimit_close_over_limit and is counted in
+// local_rate_limit.<stat_prefix>.rate_limited.
 func Network(stats *metrics.Stats) filter.Compiler[filter.Network] {
 	shared := &filter.WeakCache[string, bucket]{} // by share_key and token_bucket
 	return filter.NewCompiler(func(name filter.Named, c *networkv3.LocalRateLimit) (filter.Network, error) {
@@ -32,7 +36,9 @@ func Network(stats *metrics.Stats) filter.Compiler[filter.Network] {
 	})
 }
 
-// bucketOf returns the bucket that filters with the same share_key have in common.
+// bucketForShareKey returns the bucket shared by all filters with the given
+// share_key and bucket configuration. If key is empty, it returns a new,
+// unshared bucket.
 func bucketForShareKey(shared *filter.WeakCache[string, bucket], key string, z bucketConfig) *bucket {
 	create := func() (*bucket, error) { return newBucket(z, monotonicNow()), nil }
 	if key == "" {

@@ -6,15 +6,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/lua/vm"
 )
 
-// buffer is a body or one of its chunks.
+// A bodyBuffer is a script's view of a whole body or of one chunk.
 type bodyBuffer struct {
 	call    *scriptCall
-	bytes   []byte // belongs to the exchange until changed is set
+	bytes   []byte // owned by the exchange unless changed
 	changed bool
-	expired bool // the chunk has been sent on
+	expired bool // the chunk has been forwarded
 }
 
-// wholeBody implements handle:body(alwaysWrap).
+// readWholeBody implements handle:body(alwaysWrap).
 func readWholeBody(t *vm.Thread) int {
 	c := callOf(t)
 	c.checkUnsent(t, "call body()")
@@ -62,7 +62,8 @@ func bufferMethods() vm.Library {
 	}
 }
 
-// owned returns the size of the bytes that the script has set.
+// ownedBytes returns the size of the buffer if the script has replaced its
+// contents, and 0 otherwise.
 func (b *bodyBuffer) ownedBytes() int {
 	if b.changed {
 		return len(b.bytes)

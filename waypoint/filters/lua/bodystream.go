@@ -7,28 +7,30 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
-// stream feeds a body to a script that has called bodyChunks or trailers. The
-// script yields between chunks, and the headers are sent on when it first does.
+// A bodyStream feeds a body to a script that has called bodyChunks or trailers.
+// The script yields between chunks. The headers are forwarded when it first
+// yields.
 type bodyStream struct {
-	// mu keeps close from running while Data has unlocked the state.
-	mu            sync.Mutex
-	call          *scriptCall
-	awaits        awaitKind
-	ended         bool           // no further chunk follows
-	trailers      *header.Fields // set together with ended
-	replacedBytes int            // the size of the last chunk that the script replaced
-	err           error          // why the script failed
+	// mu prevents close from running while Data has unlocked the Lua state.
+	mu       sync.Mutex
+	call     *scriptCall
+	awaits   awaitKind
+	ended    bool           // no further chunk follows
+	trailers *header.Fields // set together with ended
+	// replacedBytes is the size of the last chunk if the script replaced it.
+	replacedBytes int
+	err           error // the script's error, if it failed
 }
 
 type awaitKind uint8
 
 const (
-	awaitsNothing awaitKind = iota // the script is running or has finished
+	awaitsNothing awaitKind = iota // the script is running or done
 	awaitsChunk
 	awaitsTrailers
 )
 
-// startStream connects the waiting script to the body.
+// startStream connects the waiting script to the message body.
 func (c *scriptCall) startStream() {
 	if c.state.program.changesBodies {
 		c.head.Fields.Del(header.ContentLength)
@@ -38,7 +40,7 @@ func (c *scriptCall) startStream() {
 	c.detach()
 }
 
-// Data implements filter.Body.
+// Data implements [filter.BodyFilter].
 func (s *bodyStream) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -73,7 +75,7 @@ func (s *bodyStream) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 	return p, nil
 }
 
-// close releases the script's task when the request is over.
+// close releases the script's task when the request ends.
 func (s *bodyStream) close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -85,7 +87,8 @@ func (s *bodyStream) close() {
 	c.clearRefs()
 }
 
-// bodyEnd reports whether the whole body has been read, and returns the trailers.
+// bodyEnd reports whether the whole body has been read, and returns the
+// trailers if so.
 func (c *scriptCall) bodyEnd() (trailers *header.Fields, ended bool) {
 	switch {
 	case c.pending != nil:
@@ -96,7 +99,8 @@ func (c *scriptCall) bodyEnd() (trailers *header.Fields, ended bool) {
 	return nil, !c.x.HasBody()
 }
 
-// await suspends the script until Data resumes it.
+// await suspends the script until [bodyStream.Data] resumes it with a chunk or
+// the trailers, as selected by kind.
 func (c *scriptCall) await(t *vm.Thread, kind awaitKind) int {
 	if !t.IsTask() {
 		abortf("a coroutine cannot wait for body chunks or trailers")
@@ -130,7 +134,7 @@ func awaitTrailers(t *vm.Thread) int {
 	return c.await(t, awaitsTrailers)
 }
 
-// pushTrailers pushes the trailers, or nil if there are none.
+// pushTrailers pushes a Lua object for the trailers, or nil if there are none.
 func (c *scriptCall) pushTrailers(t *vm.Thread, trailers *header.Fields) int {
 	if trailers == nil || trailers.Len() == 0 {
 		return t.Return(vm.Value{})

@@ -17,26 +17,28 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// call is one run of envoy_on_request or envoy_on_response.
+// A scriptCall is one invocation of envoy_on_request or envoy_on_response.
 type scriptCall struct {
 	f             *httpFilter
 	x             *filter.Exchange
 	head          *message.Head
-	filterContext *structpb.Struct // for filterContext
+	filterContext *structpb.Struct // returned by handle:filterContext()
 	state         *scriptState
 	task          *vm.Thread
 
 	isResponse     bool
 	headersChanged bool
-	action         filter.Action // set together with errEnded
+	action         filter.Action // set together with errRequestEnded
 	body           *bodyBuffer   // nil until the script calls body
-	stream         *bodyStream   // nil until the script waits for chunks or trailers
-	// pending is set once the headers have been sent on. From then on, x and head
-	// are copies.
+	// stream is nil until the script waits for chunks or trailers.
+	stream *bodyStream
+	// pending is set once the headers have been forwarded. From then on, x and
+	// head are copies.
 	pending *pendingChanges
 
-	// kept is how many bytes the script has added to the request, and sizes is
-	// the part of that for each metadata or filter state key.
+	// keptBytes is the number of bytes that the script has added to the
+	// request. entrySizes holds the part of that total for each metadata or
+	// filter state key.
 	keptBytes  int
 	entrySizes map[changeKey]int
 
@@ -48,21 +50,22 @@ type scriptCall struct {
 
 const callSize = int(unsafe.Sizeof(scriptCall{}))
 
-// errEnded aborts a script whose request has ended: it has a reply, or the
-// client has disconnected.
+// errRequestEnded aborts a script whose request has ended, because it has a
+// local reply or the client has disconnected.
 var errRequestEnded = errors.New("the request has ended")
 
-// end aborts the script and makes the filter return a.
+// abortWith aborts the script and makes the filter return the action a.
 func (c *scriptCall) abortWith(a filter.Action) {
 	c.action = a
 	vm.Abort(errRequestEnded)
 }
 
-// abortf fails the request because the script did something that Envoy permits
-// and this proxy does not.
+// abortf aborts the script and fails the request. It is used when the script
+// does something that Envoy permits and this proxy does not.
 func abortf(format string, args ...any) { vm.Abort(fmt.Errorf(format, args...)) }
 
-// run runs the script until it returns or waits for a part of the body.
+// run runs the script until it returns or waits for a part of the body, and
+// returns the filter's action.
 func (c *scriptCall) run(p *program) filter.Action {
 	x := c.x
 	c.f.executions.Inc()
@@ -86,8 +89,8 @@ func (c *scriptCall) run(p *program) filter.Action {
 	return action
 }
 
-// closeTask closes the task, which ended with err. The request does not fail if
-// the state is reset, because its script has already run.
+// closeTask closes the call's Lua task, which ended with err. If that resets
+// the Lua state, the request does not fail, because its script has already run.
 func (c *scriptCall) closeTask(err error) {
 	if err := c.state.closeTask(c.task, err); err != nil {
 		c.f.errors.Inc()
@@ -105,7 +108,8 @@ func (c *scriptCall) pushHandler(t *vm.Thread) {
 	t.Return(handler, c.handle.Value())
 }
 
-// resume continues the script and reports whether it now waits for the body.
+// resume continues the script and reports whether it is now waiting for the
+// body.
 func (c *scriptCall) resume(steps int, push func(*vm.Thread)) (waiting bool, err error) {
 	yielded, err := c.task.Resume(steps, push)
 	if yielded && (c.stream == nil || c.stream.awaits == awaitsNothing) {
@@ -114,11 +118,13 @@ func (c *scriptCall) resume(steps int, push func(*vm.Thread)) (waiting bool, err
 	return yielded, err
 }
 
-// smallChange is how many bytes a script may add to a request without a
-// reservation. A request's fixed cost covers that much.
+// unreservedBytes is the number of bytes that a script may add to a request
+// without a reservation. The fixed memory cost of a request covers that much.
 const unreservedBytes = 4 << 10
 
-// settle applies the outcome of the script to the request.
+// applyResult applies the script's changes or its error err to the request, and
+// returns the filter's action. waiting is true if the script is suspended until
+// more of the body arrives.
 func (c *scriptCall) applyResult(err error, waiting bool) filter.Action {
 	ended := errors.Is(err, errRequestEnded)
 	if err != nil && !ended {
@@ -143,8 +149,9 @@ func (c *scriptCall) applyResult(err error, waiting bool) filter.Action {
 	return filter.Continue
 }
 
-// forget drops the references to the request. A script may keep the call alive
-// by storing one of its objects in a global variable.
+// clearRefs drops the call's references to the request. This is needed because
+// a script can keep the call alive by storing one of its objects in a global
+// variable.
 func (c *scriptCall) clearRefs() {
 	if c.body != nil {
 		c.body.bytes = nil
@@ -153,14 +160,14 @@ func (c *scriptCall) clearRefs() {
 	c.stream, c.pending, c.entrySizes = nil, nil, nil
 }
 
-// keep accounts for n bytes that the script adds to the request.
+// chargeMemory accounts for n bytes that the script adds to the request.
 func (c *scriptCall) chargeMemory(t *vm.Thread, n int) {
 	t.ChargeRetained(n)
 	c.keptBytes += n
 }
 
-// handleError counts and logs a script's error. It returns the reply if the
-// request must fail, and nil if it continues.
+// handleError counts and logs a script's error. It returns a local reply if the
+// request must fail, and nil if the request continues.
 func (f *httpFilter) handleError(err error) *filter.Reply {
 	if e, ok := errors.AsType[*vm.Error](err); ok && (e.Aborted != nil || e.Unsupported) {
 		return new(f.failureReply(err))
@@ -170,7 +177,8 @@ func (f *httpFilter) handleError(err error) *filter.Reply {
 	return nil
 }
 
-// failure counts and logs an error that fails the request, and returns the reply.
+// failureReply counts and logs an error that fails the request, and returns the
+// local reply for it.
 func (f *httpFilter) failureReply(err error) filter.Reply {
 	f.errors.Inc()
 	f.warn("a Lua script was aborted; the request fails", "err", err)
@@ -184,8 +192,9 @@ func (f *httpFilter) failureReply(err error) filter.Reply {
 	}
 }
 
-// checkScope raises Envoy's error unless c is the call that t is running. The
-// objects of a call are invalid in every other one.
+// checkScope returns c if it is the call that t is running, and otherwise
+// raises the same error as Envoy. The objects of one call are invalid in any
+// other call.
 func (c *scriptCall) checkScope(t *vm.Thread) *scriptCall {
 	if t.Host() != c {
 		t.Errorf("object used outside of proper scope")
@@ -193,7 +202,8 @@ func (c *scriptCall) checkScope(t *vm.Thread) *scriptCall {
 	return c
 }
 
-// checkUnsent raises an error if the headers have already been sent on.
+// checkUnsent raises a Lua error that names action if the headers have already
+// been forwarded.
 func (c *scriptCall) checkUnsent(t *vm.Thread, action string) {
 	if c.pending != nil {
 		t.Errorf("cannot %s after the headers have been forwarded", action)
@@ -213,7 +223,7 @@ func respond(t *vm.Thread) int {
 	}
 	size := 2*len(r.Body) + eachHeader(t, t.CheckTable(2), func(name, value string) {
 		if name == ":status" {
-			r.Status, _ = strconv.Atoi(value) // 0 is rejected below.
+			r.Status, _ = strconv.Atoi(value) // 0 is rejected below
 		} else {
 			r.Headers = callout.AppendHeader(r.Headers, name, value)
 		}

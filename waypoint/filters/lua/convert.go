@@ -6,7 +6,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/lua/vm"
 )
 
-// toLua converts a metadata value.
+// toLua converts a metadata value to a Lua value.
 func toLua(t *vm.Thread, v *structpb.Value) vm.Value {
 	t.SpendSteps(10)
 	switch k := v.GetKind().(type) {
@@ -40,20 +40,24 @@ func structToLua(t *vm.Thread, s *structpb.Struct) vm.Value {
 }
 
 const (
-	// maxNesting is the depth to which protobuf decoders accept messages. It also
-	// stops the conversion of a table that contains itself.
+	// maxNesting is the maximum depth of metadata, which is the depth that
+	// protobuf decoders accept. It also stops the conversion of a table that
+	// contains itself.
 	maxNesting = 100
-	// nodeSize is the memory of one metadata value without its text, in bytes.
+	// valueOverhead is the memory that one metadata value uses in addition to
+	// its string contents, in bytes.
 	valueOverhead = 128
 )
 
-// converter turns Lua values into metadata and adds up the memory of the result.
+// A metadataConverter converts Lua values to metadata and adds up the memory of
+// the result.
 type metadataConverter struct {
 	t    *vm.Thread
 	size int
 }
 
-// convert converts v. A table with the keys 1, 2, 3 and so on becomes a list.
+// convert converts v, which is nested depth levels deep, to a metadata value. A
+// table with the keys 1, 2, 3 and so on becomes a list.
 func (c *metadataConverter) convert(v vm.Value, depth int) *structpb.Value {
 	if depth > maxNesting {
 		abortf("metadata is nested more than %d levels deep", maxNesting)

@@ -4,7 +4,7 @@ import (
 	"crypto"
 	"crypto/ecdsa"
 	"crypto/rsa"
-	_ "crypto/sha1" //nolint:gosec // Scripts may request it.
+	_ "crypto/sha1" // scripts may request SHA-1
 	_ "crypto/sha256"
 	_ "crypto/sha512"
 	"crypto/x509"
@@ -22,15 +22,15 @@ var hashesByName = map[string]crypto.Hash{
 // BoringSSL accepts.
 const maxKeyBytes = 2100
 
-// publicKey is an imported key. key is nil if it could not be parsed, which
-// verifySignature then reports.
+// A publicKey is a key that a script has imported. Its key field is nil if the
+// key could not be parsed, which verifySignature reports later.
 type publicKey struct {
 	key  crypto.PublicKey
 	size int
 }
 
-// importPublicKey implements handle:importPublicKey(der, length) for a
-// SubjectPublicKeyInfo.
+// importPublicKey implements handle:importPublicKey(der, length). der is a
+// DER-encoded SubjectPublicKeyInfo.
 func importPublicKey(t *vm.Thread) int {
 	imported := &publicKey{}
 	if der := bytesArg(t, 2); len(der) <= maxKeyBytes {
@@ -42,12 +42,14 @@ func importPublicKey(t *vm.Thread) int {
 	return t.Return(t.NewUserdata(imported, callOf(t).state.metatableFor(keyClass), 256+imported.size).Value())
 }
 
-// keyMethods returns get, whose result is the key argument of verifySignature.
+// keyMethods returns the methods of an imported public key. The only method is
+// get, whose result is the key argument of verifySignature.
 func keyMethods() vm.Library {
 	return vm.Library{"get": func(t *vm.Thread) int { return t.Return(t.Arg(1)) }}
 }
 
-// bytesArg returns string argument i, cut to the length in the next argument.
+// bytesArg returns string argument i, truncated to the length given by argument
+// i+1.
 func bytesArg(t *vm.Thread, i int) []byte {
 	s := t.CheckString(i)
 	if n := t.OptInt(i+1, len(s)); n >= 0 && n < len(s) {
@@ -77,7 +79,8 @@ func verifySignature(t *vm.Thread) int {
 	return t.Return(vm.Bool(true), vm.Value{})
 }
 
-// verify returns "" if the signature is valid, and otherwise Envoy's message.
+// verify checks the signature of data. It returns "" if the signature is valid,
+// and Envoy's error message otherwise.
 func (k *publicKey) verify(hashName string, signature, data []byte) string {
 	hash, known := hashesByName[strings.ToLower(hashName)]
 	if !known {

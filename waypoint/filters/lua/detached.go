@@ -11,9 +11,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// detached is the filter.Life of a script that runs while a body streams. That
-// may happen on another goroutine than the request's, so the script gets a copy
-// of the exchange, which has only the route and the trace headers.
+// detachedCallbacks is the [filter.Callbacks] of a script that runs while a
+// body streams. Such a script may run on a goroutine other than the request's,
+// so it gets a copy of the exchange. The copy's callbacks provide only the
+// route and the trace headers.
 type detachedCallbacks struct {
 	filter.Callbacks
 	route        any
@@ -57,20 +58,24 @@ func (c *scriptCall) detach() {
 	c.x, c.head = clone, head
 }
 
-// changeKey identifies an entry of the dynamic metadata or of the filter state.
+// A changeKey identifies an entry of the dynamic metadata or of the filter
+// state.
 type changeKey struct {
 	filterState    bool
 	namespace, key string
 }
 
-// pendingChanges holds what a detached script has written. The request applies
-// it when the response arrives and when the request is over.
+// pendingChanges holds the metadata and filter state that a detached script has
+// written. The changes are applied to the request when the response arrives and
+// when the request ends.
 type pendingChanges struct {
 	mu      sync.Mutex
 	changes map[changeKey]func(*filter.Exchange)
 }
 
-// change sets an entry whose value uses size bytes, by calling apply.
+// setEntry calls apply to set the metadata or filter state entry key, and
+// charges size bytes for its value. If the call is detached, it also queues
+// apply for the original exchange.
 func (c *scriptCall) setEntry(t *vm.Thread, key changeKey, size int, apply func(*filter.Exchange)) {
 	const overhead = 256
 	size += len(key.namespace) + len(key.key) + overhead
@@ -88,7 +93,8 @@ func (c *scriptCall) setEntry(t *vm.Thread, key changeKey, size int, apply func(
 	}
 }
 
-// applyPending must be called on the request's goroutine.
+// applyPending applies the changes that a detached script has queued to x. It
+// must be called on the request's goroutine.
 func (f *httpFilter) applyPending(x *filter.Exchange) {
 	p, ok := x.Local(f).(*pendingChanges)
 	if !ok {

@@ -42,7 +42,7 @@ import (
 	luav3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/lua/v3"
 )
 
-// HTTP returns the compiler of the filter.
+// HTTP returns the compiler for the Lua HTTP filter.
 func HTTP(parts deps.Deps) filter.Compiler[filter.HTTP] {
 	o := parts.WithDefaults()
 	scripts := &scriptCache{deps: o}
@@ -79,15 +79,17 @@ func (r *perRoute) Notes() []string {
 	return r.program.notes
 }
 
-// scriptCache shares a program between filters with the same name and source
-// text, so that its globals survive a configuration push. Two extensions with
-// the same text have different names, and so have separate globals.
+// A scriptCache shares a program between filters with the same name and source
+// code, so that the script's globals survive a configuration push. Two
+// extensions with the same source have different names, and therefore separate
+// globals.
 type scriptCache struct {
 	deps     *deps.Deps
 	programs filter.WeakCache[scriptKey, program]
 }
 
-// scriptKey identifies a program. filter is "" for the script of a route.
+// A scriptKey identifies a program. Its filter field is "" for a per-route
+// script.
 type scriptKey struct{ filter, source string }
 
 // get returns the program for a data source, or nil if d is nil.
@@ -121,7 +123,7 @@ type httpFilter struct {
 
 func (f *httpFilter) compile(c *luav3.Lua, scripts *scriptCache) (err error) {
 	source := c.GetDefaultSourceCode()
-	if inline := c.GetInlineCode(); inline != "" { //nolint:staticcheck // It is deprecated but widely used.
+	if inline := c.GetInlineCode(); inline != "" { //nolint:staticcheck // deprecated but widely used
 		if source != nil {
 			return errors.New("only one of inline_code and default_source_code may be set")
 		}
@@ -149,8 +151,8 @@ func (f *httpFilter) Notes() (notes []string) {
 	return notes
 }
 
-// programFor returns the program for a request and its filter context. As in
-// Envoy, no script runs if the route names one that does not exist.
+// programFor returns the program and the filter context for a request. As in
+// Envoy, no script runs if the route names a script that does not exist.
 func (f *httpFilter) programFor(x *filter.Exchange) (*program, *structpb.Struct) {
 	switch r, ok := x.PerRoute(f.Name()).(*perRoute); {
 	case !ok:
@@ -179,13 +181,13 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 	}
 }
 
-// ResponseAlone implements [filter.Bystander].
+// OnLocalReply implements [filter.LocalReplyObserver].
 func (f *httpFilter) OnLocalReply(x *filter.Exchange) { f.Response(x) }
 
 func (f *httpFilter) Finish(x *filter.Exchange) { f.applyPending(x) }
 
-// warn logs at most one line per second, because a script runs for every
-// request.
+// warn logs a warning. It logs at most one line per second, because a script
+// runs for every request.
 func (f *httpFilter) warn(text, key string, value any) {
 	now := time.Now().Unix()
 	if last := f.lastWarning.Load(); last != now && f.lastWarning.CompareAndSwap(last, now) {
@@ -193,8 +195,9 @@ func (f *httpFilter) warn(text, key string, value any) {
 	}
 }
 
-// luaName is the namespace in which Envoy looks for route metadata if there is
-// none under the filter's own name.
+// canonicalFilterName is Envoy's name for the Lua filter. Route metadata is
+// looked up in this namespace if there is none under the filter's configured
+// name.
 const canonicalFilterName = "envoy.filters.http.lua"
 
 func (f *httpFilter) metadata(m *corev3.Metadata) *structpb.Struct {

@@ -25,7 +25,8 @@ func inlineSource(s string) *corev3.DataSource {
 	return &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: s}}
 }
 
-// build compiles a filter and returns it with its log.
+// buildFilter compiles a filter and returns it with the buffer that receives
+// its log.
 func buildFilter(t testing.TB, config proto.Message) (*httpFilter, *bytes.Buffer) {
 	t.Helper()
 	log := &bytes.Buffer{}
@@ -37,11 +38,13 @@ func buildFilter(t testing.TB, config proto.Message) (*httpFilter, *bytes.Buffer
 
 func scriptConfig(s string) *luav3.Lua { return &luav3.Lua{DefaultSourceCode: inlineSource(s)} }
 
-// got defines a Lua function that reports values in the header x-got.
+// gotHelper defines the Lua function got, which reports values in the x-got
+// header.
 const gotHelper = "local function got(h, ...) local t = {...}; for i = 1, select('#', ...) do t[i] = " +
 	"tostring(t[i]) end; h:headers():replace('x-got', table.concat(t, ' ')) end\n"
 
-// The handle's methods behave as Envoy documents them.
+// TestRequestHandleMethods verifies that the methods of the request handle
+// behave as Envoy documents them.
 func TestRequestHandleMethods(t *testing.T) {
 	for _, c := range []struct{ name, script, want string }{
 		{"a header", `got(h, h:headers():get("X-A"))`, "1,2"},
@@ -105,7 +108,7 @@ func TestRequestHandleMethods(t *testing.T) {
 			config.FilterContext = filtertest.ParseJSON(t, &luav3.Lua{},
 				`{"filter_context": {"tier": "gold"}}`).GetFilterContext()
 			f, log := buildFilter(t, config)
-			for range 2 { // The second request reuses the state.
+			for range 2 { // the second request reuses the state
 				x := filtertest.New("POST", "/shop/cart?id=7", "x-a: 1", "x-a: 2")
 				filtertest.CallbacksOf(x).Body = []byte("hello")
 				if action := f.Request(x); action != filter.Continue {
@@ -131,8 +134,8 @@ func TestRespondSendsLocalReply(t *testing.T) {
 	}
 }
 
-// respond ends the script even inside pcall. The globals survive that and
-// garbage collections.
+// TestGlobalsPersist verifies that respond ends the script even inside pcall,
+// and that the globals survive both that and garbage collections.
 func TestGlobalsPersist(t *testing.T) {
 	f, log := buildFilter(t,
 		scriptConfig(`n = 0; function envoy_on_request(h) n = n + 1; pcall(h.respond, h, {[":status"] = "429"}, n); h:logErr("never") end`))
@@ -149,7 +152,8 @@ func TestGlobalsPersist(t *testing.T) {
 	}
 }
 
-// The status behaves like the other pseudo-headers.
+// TestStatusHeaderByIndex verifies that :status behaves like the other
+// pseudo-headers.
 func TestStatusHeaderByIndex(t *testing.T) {
 	f, _ := buildFilter(t,
 		scriptConfig(gotHelper+
@@ -162,7 +166,8 @@ func TestStatusHeaderByIndex(t *testing.T) {
 	}
 }
 
-// Metadata that a script sets while the body streams reaches the access log.
+// TestMetadataFromStreamingBody verifies that metadata that a script sets while
+// the body streams reaches the access log.
 func TestMetadataFromStreamingBody(t *testing.T) {
 	f, log := buildFilter(t, scriptConfig(`
 		function envoy_on_request(h)
@@ -203,7 +208,8 @@ func TestScriptModifiesResponse(t *testing.T) {
 	}
 }
 
-// A script can change each chunk, and the last one even after the loop.
+// TestBodyChunks verifies that a script can change each chunk, and can change
+// the last chunk even after its loop.
 func TestBodyChunks(t *testing.T) {
 	f, log := buildFilter(t, scriptConfig(`
 		function envoy_on_response(h)
@@ -228,7 +234,8 @@ func TestBodyChunks(t *testing.T) {
 	}
 }
 
-// An ordinary error is logged and counted, and the request continues.
+// TestScriptErrorsContinue verifies that an ordinary script error is logged and
+// counted, and that the request continues.
 func TestScriptErrorsContinue(t *testing.T) {
 	for source, want := range map[string]string{
 		`h.x.y = 1`:     "script:1: attempt to index field 'x' (a nil value)",
@@ -253,7 +260,8 @@ func TestScriptErrorsContinue(t *testing.T) {
 	}
 }
 
-// Invalid scripts are rejected, and unsupported features are reported.
+// TestCompileRejectsInvalidScripts verifies that invalid scripts are rejected
+// and that unsupported features are reported.
 func TestCompileRejectsInvalidScripts(t *testing.T) {
 	for _, s := range []string{"function envoy_on_request(h", "error('at once')", "while true do end"} {
 		if _, err := HTTP(deps.Deps{Stats: metrics.NewStats()}).New("lua", scriptConfig(s)); err == nil {
@@ -292,8 +300,9 @@ func TestPerRouteScripts(t *testing.T) {
 	}
 }
 
-// A filter keeps its globals when it is compiled again, but does not share them
-// with another filter that has the same script.
+// TestGlobalsSurviveRecompile verifies that a filter keeps its globals when it
+// is compiled again, but does not share them with another filter that has the
+// same script.
 func TestGlobalsSurviveRecompile(t *testing.T) {
 	c := HTTP(deps.Deps{Stats: metrics.NewStats()})
 	var filters []filter.HTTP

@@ -8,17 +8,20 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
-// fields is a script's view of headers or trailers.
+// A headerView is a script's view of headers or trailers.
 type headerView struct {
-	call      *scriptCall
-	trailers  *header.Fields // nil for headers
-	isRequest bool           // the request's headers, seen from envoy_on_response
+	call     *scriptCall
+	trailers *header.Fields // nil for headers
+	// isRequest is true if envoy_on_response is looking at the request headers.
+	isRequest bool
 }
 
-// lineSize is the memory of a header line without its name and value, in bytes.
+// headerOverhead is the memory that a header uses in addition to its name and
+// value, in bytes.
 const headerOverhead = 96
 
-// headersOf returns the receiver's headers, and charges for searching them.
+// headersOf returns the call and the headers of the object whose method is
+// being called. It charges the steps for searching the headers.
 func headersOf(t *vm.Thread) (*scriptCall, callout.HeaderView) {
 	f := receiverData[*headerView](t)
 	c := f.call.checkScope(t)
@@ -32,7 +35,8 @@ func headersOf(t *vm.Thread) (*scriptCall, callout.HeaderView) {
 	return c, h
 }
 
-// headersToChange is headersOf for methods that modify the headers.
+// mutableHeadersOf is like headersOf, for methods that modify the headers. It
+// raises an error if the headers have already been forwarded.
 func mutableHeadersOf(t *vm.Thread) (*scriptCall, callout.HeaderView) {
 	c, h := headersOf(t)
 	if h.Head != nil {
@@ -80,9 +84,9 @@ func headerMethods() vm.Library {
 	}
 }
 
-// setHeader implements add and replace. Envoy accepts an invalid header here and
-// runs the rest of the script. Treating it as an ordinary error would therefore
-// let a client skip a guard, so the request fails.
+// setHeader implements headers:add and headers:replace. An invalid header fails
+// the request. Envoy accepts such a header and runs the rest of the script, so
+// treating it as an ordinary script error would let a client skip a guard.
 func setHeader(t *vm.Thread, add bool) int {
 	c, h := mutableHeadersOf(t)
 	name, value := headerNameArg(t), t.CheckString(3)
@@ -100,14 +104,15 @@ func setHeader(t *vm.Thread, add bool) int {
 		abortf("cannot set pseudo-header %.100q to %.100q", name, value)
 	case outcome == callout.InvalidHeader:
 		abortf("invalid name or value of header %.100q", name)
-	case outcome == callout.ProtectedHeader && name != "content-length": // setBytes keeps that one up to date.
+	case outcome == callout.ProtectedHeader && name != "content-length":
+		// setBytes updates content-length.
 		c.f.warn("ignoring a connection-level header that a Lua script set", "header", name)
 	}
 	return 0
 }
 
-// headerPairs iterates over a copy, so the script may change the headers
-// meanwhile, which Envoy forbids.
+// headerPairs implements pairs(headers). It iterates over a copy, so the script
+// may change the headers during the iteration, which Envoy forbids.
 func headerPairs(t *vm.Thread) int {
 	_, h := headersOf(t)
 	lines := t.NewTable(2*h.Fields.Len()+8, 0)
@@ -126,8 +131,9 @@ func headerPairs(t *vm.Thread) int {
 	}, lines.Value()))
 }
 
-// eachHeader calls yield for each header in a table of the script, whose values
-// are strings or lists of strings. It returns the memory of these lines in bytes.
+// eachHeader calls yield for each header in a Lua table whose values are
+// strings or lists of strings. It returns the memory that these headers use, in
+// bytes.
 func eachHeader(t *vm.Thread, headers *vm.Table, yield func(name, value string)) (size int) {
 	line := func(key, value vm.Value) {
 		name, nameOK := key.AsString()

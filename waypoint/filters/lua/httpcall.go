@@ -20,18 +20,18 @@ import (
 )
 
 const (
-	// maxAsyncCalls limits a filter's asynchronous calls in flight. It acts like a
-	// circuit breaker: the script never learns how such a call ends, so dropping
-	// one cannot change a decision.
+	// maxAsyncCalls limits a filter's asynchronous HTTP calls in flight, like a
+	// circuit breaker. A script never learns the result of such a call, so
+	// dropping one cannot change a decision.
 	maxAsyncCalls = 100
 	// asyncCallSize is the memory of a call's goroutine and stream, in bytes.
 	asyncCallSize = 16 << 10
-	// fallbackTimeout applies to a call without a timeout that the client's
-	// disconnection cannot cancel.
+	// fallbackTimeout applies to an HTTP call that has no timeout and is not
+	// canceled when the client disconnects.
 	fallbackTimeout = 15 * time.Second
 )
 
-// outboundCall is a request that a script sends with httpCall.
+// An outboundCall is a request that a script sends with httpCall.
 type outboundCall struct {
 	clusters       *cluster.Manager
 	cluster        string
@@ -39,7 +39,7 @@ type outboundCall struct {
 	body           []byte
 	timeout        time.Duration
 	async          bool
-	keepDuplicates bool // return repeated response headers as lists
+	keepDuplicates bool // return repeated headers as lists
 
 	program  *program // its account must outlive the call
 	reserved int
@@ -75,7 +75,8 @@ func httpCall(t *vm.Thread) int {
 	return o.sendAndWait(t, c)
 }
 
-// readHeaders reads the request's headers and returns their size in bytes.
+// readHeaders reads the headers of the outbound request from the script's
+// arguments, and returns their size in bytes.
 func (o *outboundCall) readHeaders(t *vm.Thread) int {
 	h := &message.Head{Scheme: "http"}
 	size := eachHeader(t, t.CheckTable(3), func(name, value string) {
@@ -88,7 +89,7 @@ func (o *outboundCall) readHeaders(t *vm.Thread) int {
 			h.Authority = value
 		case name == ":scheme":
 			h.Scheme = value
-		case !callout.IsValidHeader(name, value): // See setHeader.
+		case !callout.IsValidHeader(name, value): // see setHeader
 			abortf("invalid name or value of header %.100q", name)
 		case !callout.IsFramingHeader(name):
 			h.Fields.Append(name, value)
@@ -113,7 +114,8 @@ func (o *outboundCall) readOptions(t *vm.Thread) {
 	} else {
 		o.async = t.Arg(6).Truthy()
 	}
-	ms, _ := timeout.Float() // It may be a string from a header or the environment.
+	// The timeout may be a string from a header or from the environment.
+	ms, _ := timeout.Float()
 	if ms < 0 {
 		t.Errorf("http call timeout must be >= 0")
 	}
@@ -130,14 +132,16 @@ func (o *outboundCall) reserve(n int) bool {
 
 func (o *outboundCall) release() { o.program.memory.Release(o.reserved) }
 
-// do sends the request. Only the script's memory limits the response.
+// send sends the request and returns the response. The size of the response is
+// limited only by the script's memory limit.
 func (o *outboundCall) send(ctx context.Context) (*message.Head, []byte, error) {
 	limit := rpc.BodyLimit{Bytes: math.MaxInt32, Reserve: o.reserve}
 	return rpc.DoLimited(ctx, o.clusters, o.cluster, o.head, o.body, limit)
 }
 
-// wait makes the call and pushes the response's headers and body. As in Envoy,
-// a call that fails gets a synthetic 503 or 504 response.
+// sendAndWait sends the request and pushes the response's headers and body on
+// the Lua stack. As in Envoy, a call that fails gets a synthetic 503 or 504
+// response.
 func (o *outboundCall) sendAndWait(t *vm.Thread, c *scriptCall) int {
 	defer o.release()
 	var head *message.Head
@@ -152,8 +156,8 @@ func (o *outboundCall) sendAndWait(t *vm.Thread, c *scriptCall) int {
 	})
 	switch {
 	case errors.Is(err, callout.ErrAborted) && c.isResponse:
-		// The cause may be a timeout. The client must not get a response that the
-		// script has not finished.
+		// The cause may be a timeout. The client must not get a response that
+		// the script has not finished processing.
 		c.abortWith(c.x.Reply(filter.Reply{
 			Status: http.StatusGatewayTimeout, Details: "lua_aborted", Cause: failures.NoAnswer,
 			Reason: "the request timed out or was canceled while a Lua script waited for an HTTP call",
@@ -180,14 +184,16 @@ func (o *outboundCall) sendAndWait(t *vm.Thread, c *scriptCall) int {
 	if len(body) == 0 {
 		return 1 + t.Return(vm.Value{})
 	}
-	if c.pending == nil { // Otherwise nothing would end an endless loop of calls.
+	// A detached script gets no extra steps, because nothing else would stop an
+	// endless loop of calls.
+	if c.pending == nil {
 		t.GrantSteps(stepsPerByte * len(body))
 	}
 	return 1 + t.Return(t.Bytes(body))
 }
 
-// pushHeaders pushes the response's headers as a table. Of a repeated header it
-// keeps the last value, unless the script has requested all of them.
+// pushHeaders pushes the response headers as a Lua table. For a repeated header
+// it keeps only the last value, unless the script has requested all values.
 func (o *outboundCall) pushHeaders(t *vm.Thread, h *message.Head) {
 	table := t.NewTable(0, h.Fields.Len()+1)
 	t.Push(table.Value())
@@ -206,8 +212,8 @@ func (o *outboundCall) pushHeaders(t *vm.Thread, h *message.Head) {
 	})
 }
 
-// startAsync starts a call whose request has the given size, and ignores its
-// result.
+// startAsync sends o on a new goroutine and ignores the result. size is the
+// size of the request in bytes.
 func (f *httpFilter) startAsync(o *outboundCall, size int) {
 	if !o.reserve(asyncCallSize + size) {
 		vm.Abort(vm.ErrMemoryLimit)

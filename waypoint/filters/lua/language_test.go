@@ -10,7 +10,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/lua/vm"
 )
 
-// testdata/language.txt has the results of Envoy's LuaJIT.
+// TestExpressionsMatchLuaJIT verifies the results of the expressions in
+// testdata/language.txt, which were recorded from Envoy's LuaJIT.
 func TestExpressionsMatchLuaJIT(t *testing.T) {
 	table, err := os.ReadFile("testdata/language.txt")
 	if err != nil {
@@ -38,7 +39,8 @@ func TestExpressionsMatchLuaJIT(t *testing.T) {
 	}
 }
 
-// No subject or pattern that a client chooses may cause an internal error.
+// FuzzText verifies that no subject string or pattern that a client chooses
+// causes an internal error.
 func FuzzText(f *testing.F) {
 	for _, seed := range [][2]string{
 		{"a=1; b=(2)", "(%w+)=%b()"}, {"x y", "%f[%w]()[^%s-]-%1"}, {"", "[]"}, {"%5.2s", "%"},

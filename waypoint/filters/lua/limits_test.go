@@ -18,8 +18,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// buildSmall compiles a filter with the budget of a 64 MiB pod, of which filters
-// may hold 8 MiB. It also lowers the step limit, to keep the tests quick.
+// buildWithSmallBudget compiles a filter with the memory budget of a 64 MiB
+// pod, of which filters may hold 8 MiB. It also lowers the step limit, to keep
+// the tests fast.
 func buildWithSmallBudget(t *testing.T, source string) (*httpFilter, *h2.Budget) {
 	t.Helper()
 	budget := h2.NewBudget(16 << 20)
@@ -29,7 +30,8 @@ func buildWithSmallBudget(t *testing.T, source string) (*httpFilter, *h2.Budget)
 	return f, budget
 }
 
-// idleSize is more than a state reserves between requests.
+// maxIdleBytes is an upper bound on the memory that a Lua state reserves
+// between requests.
 const maxIdleBytes = 150 << 10
 
 func newPOST(body []byte) *filter.Exchange {
@@ -38,8 +40,9 @@ func newPOST(body []byte) *filter.Exchange {
 	return x
 }
 
-// One of the proxy's own limits fails the request, whichever part of it the
-// script is processing, and releases the memory.
+// TestLimitsFailTheRequest verifies that exceeding one of the proxy's own
+// limits fails the request and releases the memory, whether the script is
+// processing the request, the response or a streamed body.
 func TestLimitsFailTheRequest(t *testing.T) {
 	const big = `local big = ("x"):rep(1e5) `
 	for source, status := range map[string]int{
@@ -106,7 +109,8 @@ func TestHeadersThatFailTheRequest(t *testing.T) {
 	}
 }
 
-// The step limit grows with the body, so padding does not disable a guard.
+// TestGuardScansLargeBody verifies that the step limit grows with the body, so
+// that padding a body does not disable a guard.
 func TestGuardScansLargeBody(t *testing.T) {
 	f, _ := buildWithSmallBudget(t, `function envoy_on_request(h)
 		local b = h:body()
@@ -131,7 +135,8 @@ func TestSparseTablesAreSmall(t *testing.T) {
 	}
 }
 
-// A body that the script has set stays reserved until the request is over.
+// TestReplacedBodyIsReserved verifies that a body that the script has set stays
+// reserved until the request ends.
 func TestReplacedBodyIsReserved(t *testing.T) {
 	f, _ := buildWithSmallBudget(t, `function envoy_on_request(h) h:body():setBytes(("x"):rep(1e6)) end`)
 	x := newPOST([]byte("a"))
@@ -146,8 +151,9 @@ func TestReplacedBodyIsReserved(t *testing.T) {
 	}
 }
 
-// Slow uploads that a script accumulates share its budget. Those that do not fit
-// fail, and all memory is released in the end.
+// TestWaitingScriptsShareTheBudget verifies that slow uploads that a script
+// accumulates share its budget. Uploads that do not fit fail, and all memory is
+// released in the end.
 func TestWaitingScriptsShareTheBudget(t *testing.T) {
 	f, budget := buildWithSmallBudget(t, `function envoy_on_request(h)
 		local chunks = {}
@@ -181,7 +187,8 @@ func TestWaitingScriptsShareTheBudget(t *testing.T) {
 	}
 }
 
-// Memory that other requests hold must not stop a small script.
+// TestSmallScriptRunsWithFullBudget verifies that memory held by other requests
+// does not stop a small script.
 func TestSmallScriptRunsWithFullBudget(t *testing.T) {
 	f, budget := buildWithSmallBudget(t, `function envoy_on_request(h) h:headers():replace("a", ("x"):rep(100)) end`)
 	f.Request(filtertest.New("GET", "/"))
@@ -193,7 +200,8 @@ func TestSmallScriptRunsWithFullBudget(t *testing.T) {
 	}
 }
 
-// A script that leaks gets a new state instead of failing forever.
+// TestLeakResetsTheState verifies that a script that leaks gets a new Lua state
+// instead of failing forever.
 func TestLeakResetsTheState(t *testing.T) {
 	f, budget := buildWithSmallBudget(t,
 		`leaked = {} function envoy_on_request(h) leaked[#leaked + 1] = ("x"):rep(1e5) end`)
@@ -207,7 +215,8 @@ func TestLeakResetsTheState(t *testing.T) {
 	}
 }
 
-// A client must not be able to reset a script's counters by hitting a limit.
+// TestGlobalsSurviveALimit verifies that a client cannot reset a script's
+// counters by exceeding a limit.
 func TestGlobalsSurviveALimit(t *testing.T) {
 	f, _ := buildWithSmallBudget(t, `n = 0 function envoy_on_request(h)
 		n = n + 1
@@ -228,12 +237,13 @@ func TestRemovedScriptReleasesItsMemory(t *testing.T) {
 	if f.Request(filtertest.New("GET", "/")); budget.Held() == 0 {
 		t.Fatal("the state has reserved nothing")
 	}
-	for budget.Held() > 0 { // The test times out if the memory is never released.
+	// The test times out if the memory is never released.
+	for budget.Held() > 0 {
 		runtime.GC()
 	}
 }
 
-// blockingLife delays ReadBody until it is released.
+// blockingCallbacks blocks ReadBody until its release channel is closed.
 type blockingCallbacks struct {
 	*filtertest.FakeCallbacks
 	waiting, release chan struct{}
@@ -245,8 +255,9 @@ func (l *blockingCallbacks) ReadBody(limit int) ([]byte, bool, error) {
 	return l.FakeCallbacks.ReadBody(limit)
 }
 
-// Requests on one connection share their globals, but a request that waits does
-// not block the others, and they cannot use its objects.
+// TestWaitingRequestSharesItsState verifies that requests on one connection
+// share their globals. A waiting request does not block other requests, and
+// they cannot use its objects.
 func TestWaitingRequestSharesItsState(t *testing.T) {
 	f, _ := buildWithSmallBudget(t, `function envoy_on_request(h)
 		if first then
@@ -271,7 +282,9 @@ func TestWaitingRequestSharesItsState(t *testing.T) {
 	}
 }
 
-// Each connection sees its own counter grow by one, however many run at once.
+// TestConnectionsKeepTheirState verifies that each connection sees its own
+// counter grow by one for each request, while many connections run
+// concurrently.
 func TestConnectionsKeepTheirState(t *testing.T) {
 	f, _ := buildWithSmallBudget(t, `seen = {} function envoy_on_request(h)
 		local client = h:headers():get("client")

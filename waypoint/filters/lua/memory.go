@@ -6,15 +6,17 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 )
 
-// account reserves the memory of one script from the proxy's budget. It
-// implements vm.Budget and is safe for concurrent use.
+// A memoryAccount reserves the memory of one script from the proxy's budget. It
+// implements [vm.Budget] and is safe for concurrent use.
 type memoryAccount struct {
-	budget   *h2.Budget // may be nil
-	dryRun   bool       // apply the limits, but do not reserve from budget
+	budget *h2.Budget // may be nil
+	// If dryRun is true, the limits apply but nothing is reserved from budget.
+	dryRun   bool
 	reserved atomic.Int64
 }
 
-// defaultCapacity is what a proxy without a memory limit lets filters hold.
+// defaultCapacity is the number of bytes that filters may hold if the proxy has
+// no memory limit.
 const defaultCapacity = 128 << 20
 
 func (a *memoryAccount) capacity() int64 {
@@ -24,13 +26,14 @@ func (a *memoryAccount) capacity() int64 {
 	return a.budget.Capacity()
 }
 
-// limit is the most that the script may use at one time. It leaves a quarter of
-// the capacity for other Services.
+// limit returns the maximum number of bytes that the script may use at one
+// time. The limit leaves a quarter of the capacity for other Services.
 func (a *memoryAccount) limit() int64 { return a.capacity() / 4 * 3 }
 
-// retainedLimit is the most that the globals of one state may keep between
-// requests. It is lower than limit, so that a script that leaks does not starve
-// others for good.
+// retainedLimit returns the maximum number of bytes that the globals of one Lua
+// state may keep between requests, given the script's number of states. It is
+// lower than [memoryAccount.limit], so that a script that leaks does not starve
+// other scripts permanently.
 func (a *memoryAccount) retainedLimit(states int) int { return max(int(a.capacity())/2/states, 1<<20) }
 
 func (a *memoryAccount) Reserve(n int) bool {
@@ -48,5 +51,6 @@ func (a *memoryAccount) Release(n int) {
 	}
 }
 
-// releaseAll is called when the configuration no longer uses the script.
+// releaseAll returns all reserved memory to the budget. It is called when the
+// configuration no longer uses the script.
 func (a *memoryAccount) releaseAll() { a.Release(int(a.reserved.Load())) }

@@ -13,7 +13,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
-// class is a type of object in Envoy's Lua API.
+// An objectClass is a type of object in Envoy's Lua API.
 type objectClass uint8
 
 const (
@@ -36,7 +36,8 @@ const (
 	classCount
 )
 
-// methods returns the methods of a class, including __pairs if it has one.
+// methods returns the Lua methods of the class, including __pairs if it has
+// one.
 func (c objectClass) methods() vm.Library {
 	return [classCount]func() vm.Library{
 		handleClass: handleMethods, headersClass: headerMethods, bufferClass: bufferMethods,
@@ -47,13 +48,14 @@ func (c objectClass) methods() vm.Library {
 	}[c]()
 }
 
-// Envoy has two log levels more than slog.
+// These are the two log levels that Envoy has and slog lacks.
 const (
 	levelTrace    = slog.LevelDebug - 4
 	levelCritical = slog.LevelError + 4
 )
 
-// class returns the metatable of a class. As in Envoy, every object can log.
+// metatableFor returns the metatable of class c, which it creates on first use.
+// As in Envoy, every object has the logging methods.
 func (s *scriptState) metatableFor(c objectClass) *vm.Table {
 	if s.classes[c] != nil {
 		return s.classes[c]
@@ -77,15 +79,18 @@ func (s *scriptState) metatableFor(c objectClass) *vm.Table {
 	return meta
 }
 
-// push pushes a new object, which may keep the call alive, and returns 1.
+// pushObject pushes a new Lua object that wraps data, and returns 1. The object
+// may keep the call alive.
 func (c *scriptCall) pushObject(t *vm.Thread, of objectClass, data any) int {
 	return t.Return(t.NewUserdata(data, c.state.metatableFor(of), callSize).Value())
 }
 
-// running returns the call that t is running. Objects exist only within calls.
+// runningCall returns the call that t is running. Lua API objects exist only
+// within calls.
 func runningCall(t *vm.Thread) *scriptCall { return t.Host().(*scriptCall) }
 
-// receiver returns the data of the object whose method is being called.
+// receiverData returns the data of the Lua object whose method is being called.
+// It raises an error if the data is not a T.
 func receiverData[T any](t *vm.Thread) T {
 	if u := t.Arg(1).Userdata(); u != nil {
 		if data, ok := u.Data.(T); ok {
@@ -96,10 +101,13 @@ func receiverData[T any](t *vm.Thread) T {
 	panic("unreachable")
 }
 
-// callOf is receiver for the handle and for objects that describe its request.
+// callOf returns the call of the receiver, which is the handle or an object
+// that describes its request. It raises an error if that call is not the
+// running one.
 func callOf(t *vm.Thread) *scriptCall { return receiverData[*scriptCall](t).checkScope(t) }
 
-// accessor returns a method that returns another object for the same call.
+// objectAccessor returns a Lua method that returns an object of the given class
+// for the same call.
 func objectAccessor(of objectClass) vm.Native {
 	return func(t *vm.Thread) int {
 		c := callOf(t)
@@ -107,8 +115,9 @@ func objectAccessor(of objectClass) vm.Native {
 	}
 }
 
-// optional returns text to the script, or no value if ok is false. That differs
-// from nil: in Envoy too, tostring(headers:get("x")) fails for a missing header.
+// returnOptional returns text to the script, or no value if ok is false. No
+// value differs from nil. For example, tostring(headers:get("x")) fails for a
+// missing header, as it does in Envoy.
 func returnOptional(t *vm.Thread, text string, ok bool) int {
 	if !ok {
 		return 0
@@ -116,12 +125,12 @@ func returnOptional(t *vm.Thread, text string, ok bool) int {
 	return t.Return(t.String(text))
 }
 
-// noEffect implements the methods in unsupportedMethods that return nothing.
+// noopMethod implements the methods in unsupportedMethods that return nothing.
 func noopMethod(*vm.Thread) int { return 0 }
 
 func handleMethods() vm.Library {
-	// configured returns a method that returns an object with a part of the
-	// configuration.
+	// configured returns a Lua method whose result is an object that wraps a
+	// part of the configuration.
 	configured := func(of objectClass, part func(*scriptCall) *structpb.Struct) vm.Native {
 		return func(t *vm.Thread) int {
 			c := callOf(t)
@@ -189,7 +198,7 @@ func (c *scriptCall) virtualHostMetadata() *structpb.Struct {
 	return nil
 }
 
-// microseconds is the value of EnvoyTimestampResolution.MICROSECOND.
+// resolutionMicrosecond is the value of EnvoyTimestampResolution.MICROSECOND.
 const resolutionMicrosecond = 1
 
 func timestamp(t *vm.Thread) int64 {
@@ -206,8 +215,8 @@ func base64Escape(t *vm.Thread) int {
 	return t.Return(t.Bytes(base64.StdEncoding.AppendEncode(nil, []byte(text))))
 }
 
-// base64Decode is as lenient as Envoy's: it ignores white space, and padding may
-// be missing or consist of dots.
+// base64Decode implements handle:base64Decode. It is as lenient as Envoy: it
+// ignores white space, and padding may be missing or consist of dots.
 func base64Decode(t *vm.Thread) int {
 	text := t.CheckString(2)
 	t.SpendSteps(len(text))

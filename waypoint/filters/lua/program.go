@@ -15,45 +15,51 @@ import (
 )
 
 const (
-	// maxSource is the size of the largest script, in bytes. A TrafficExtension
-	// allows 64 KiB, but an EnvoyFilter has no limit of its own.
+	// maxSourceBytes is the maximum size of a script. A TrafficExtension allows
+	// 64 KiB, but an EnvoyFilter sets no limit.
 	maxSourceBytes = 1 << 20
-	// maxStates limits the states of a script on a machine with many CPUs,
-	// because they share the memory that the script may retain.
+	// maxStates limits the number of Lua states for one script on a machine
+	// with many CPUs, because the states share the memory that the script may
+	// retain.
 	maxStates = 8
-	// baseSteps is what one call of a script may spend: a few tenths of a second.
-	// stepsPerByte is added for each byte of a body that it receives, which is
-	// enough to parse or hash the body in Lua. Waiting costs no steps.
+	// baseSteps is the number of interpreter steps that one call of a script
+	// may use, which is a few tenths of a second. stepsPerByte is added for
+	// each byte of a body that the script receives, which is enough to parse or
+	// hash the body in Lua. Waiting costs no steps.
 	baseSteps    = 50_000_000
 	stepsPerByte = 300
 )
 
-// program is a script together with the Lua states that run it.
+// A program is a script together with the Lua states that run it.
 //
 // Like Envoy with its worker threads, a program has a fixed number of states,
-// and all requests on a connection use the same one. A request that waits for a
-// body or an HTTP call does not block the others on its state.
+// and all requests on a connection use the same state. A request that waits for
+// a body or an HTTP call does not block other requests on its state.
 type program struct {
 	source                      string
 	deps                        *deps.Deps
-	hasOnRequest, hasOnResponse bool // whether the script defines these functions
-	changesBodies               bool // the text mentions setBytes
+	hasOnRequest, hasOnResponse bool // the script defines these functions
+	changesBodies               bool // the source mentions setBytes
 	notes                       []string
 	stepLimit                   int // baseSteps, except in tests
-	statBytes                   int // see maxStatBytes; guarded by scriptStats.mu
+	// statBytes is the memory of the script's metrics, limited by maxStatBytes.
+	// It is guarded by scriptStats.mu.
+	statBytes int
 
 	memory *memoryAccount
 	seed   maphash.Seed
 	slots  []stateSlot
 }
 
-// slot holds a state, which is created when a request first needs it.
+// A stateSlot holds a Lua state, which is created when a request first needs
+// it.
 type stateSlot struct {
 	loadMu sync.Mutex
 	state  atomic.Pointer[scriptState]
 }
 
-// newProgram checks a script by running its top-level code once.
+// newProgram returns a program for source. It validates the script by running
+// its top-level code once.
 func newProgram(source string, o *deps.Deps) (*program, error) {
 	if len(source) > maxSourceBytes {
 		return nil, fmt.Errorf("script size of %d KiB exceeds the limit of %d KiB", len(source)>>10, maxSourceBytes>>10)
@@ -73,7 +79,7 @@ func newProgram(source string, o *deps.Deps) (*program, error) {
 	return p, nil
 }
 
-// acquire returns the locked state for a connection.
+// acquireState locks and returns the Lua state that serves conn.
 func (p *program) acquireState(conn *filter.Conn) (*scriptState, error) {
 	// The remote address identifies the HBONE connection, which is what Envoy
 	// binds to a worker.
@@ -106,7 +112,8 @@ func (p *program) fillSlot(slot *stateSlot) error {
 	return err
 }
 
-// note records a use of an unsupported feature.
+// noteUnsupported adds a note to the program if r refers to an unsupported
+// feature.
 func (p *program) noteUnsupported(r vm.Reference) {
 	const maxNotes = 20
 	problem := r.Unsupported()
@@ -123,8 +130,8 @@ func (p *program) noteUnsupported(r vm.Reference) {
 
 const noteReturnsEmpty = "it returns an empty value"
 
-// unsupportedMethods lists the methods of Envoy's objects that have no effect
-// here, and what happens instead.
+// unsupportedMethods maps each method of Envoy's Lua API that has no effect in
+// this proxy to a description of the behavior here.
 var unsupportedMethods = map[string]string{
 	"setUpstreamOverrideHost":       "the load balancer chooses the endpoint",
 	"drainConnectionUponCompletion": "the connection stays open",

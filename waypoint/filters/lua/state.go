@@ -9,17 +9,18 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/lua/vm"
 )
 
-// state is a Lua state that has loaded a script. Its lock guards all fields.
+// A scriptState is a Lua state that has loaded a script. The lock of the
+// embedded [vm.State] guards all fields.
 type scriptState struct {
 	*vm.State
 	program               *program
 	onRequest, onResponse vm.Value
 	classes               [classCount]*vm.Table // metatables, created on first use
-	openTasks             int                   // open ones
-	retired               bool                  // no further call may start
+	openTasks             int
+	retired               bool // no further call may start
 }
 
-// newState runs the script's top-level code in a new state.
+// newState creates a Lua state and runs the script's top-level code in it.
 func (p *program) newState(memory *memoryAccount, observe func(vm.Reference)) (*scriptState, error) {
 	s := &scriptState{State: vm.New(memory), program: p}
 	s.Print = func(t *vm.Thread, text string) { s.log(t, slog.LevelInfo, text) }
@@ -47,7 +48,8 @@ func (p *program) newState(memory *memoryAccount, observe func(vm.Reference)) (*
 
 var errUnexpectedYield = errors.New("script performed an unexpected yield")
 
-// pinFunction returns a global function, or nil, and keeps it reachable.
+// pinFunction returns the global function with the given name and keeps it
+// reachable. It returns Lua's nil if there is no such function.
 func (s *scriptState) pinFunction(name string) vm.Value {
 	v := s.Globals().Field(name)
 	if v.Kind() != vm.KindFunction {
@@ -62,8 +64,8 @@ func (s *scriptState) startTask(c *scriptCall) *vm.Thread {
 	return s.NewTask(c)
 }
 
-// closeTask closes a task that ended with err. If the globals have outgrown
-// their limit, it retires the state and returns an error.
+// closeTask closes a task that ended with err. If the script's globals have
+// outgrown their memory limit, it retires the state and returns an error.
 func (s *scriptState) closeTask(task *vm.Thread, err error) (tooLarge error) {
 	s.CloseTask(task)
 	p := s.program
@@ -71,7 +73,7 @@ func (s *scriptState) closeTask(task *vm.Thread, err error) (tooLarge error) {
 		tooLarge = fmt.Errorf("%w: its global variables hold more than %d KiB", vm.ErrMemoryLimit, limit>>10)
 	}
 	// Other limits leave the globals in place. Otherwise a client could reset a
-	// script's counters by sending a request that hits one.
+	// script's counters by sending a request that exceeds a limit.
 	s.retired = s.retired || tooLarge != nil || errors.Is(err, vm.ErrInternal)
 	if s.openTasks--; s.retired && s.openTasks == 0 {
 		s.Close()

@@ -9,8 +9,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/lua/vm"
 )
 
-// scriptStats holds the statistics that scripts create, named http.lua.NAME.
-// All scripts share the names. It is safe for concurrent use.
+// scriptStats holds the metrics that scripts create, named http.lua.NAME. All
+// scripts share one namespace. It is safe for concurrent use.
 type scriptStats struct {
 	registry *metrics.Stats
 
@@ -19,10 +19,11 @@ type scriptStats struct {
 }
 
 const (
-	// maxStatBytes limits the statistics that one script creates, because it may
-	// derive their names from requests and they are never removed.
+	// maxStatBytes limits the memory of the metrics that one script creates. A
+	// script may derive their names from requests, and they are never removed.
 	maxStatBytes = 1 << 20
-	// statSize is the memory of a statistic without its name.
+	// statSize is the memory that a metric uses in addition to its name, in
+	// bytes.
 	statSize = 64
 )
 
@@ -32,7 +33,8 @@ func newScriptStats(all *metrics.Stats) *scriptStats {
 	return &scriptStats{registry: all, isGauge: map[string]bool{"executions": false, "errors": false}}
 }
 
-// register records a script's statistic and returns its full name.
+// register records a script's metric and returns its full name. It aborts the
+// script if the name exists with another type or exceeds maxStatBytes.
 func (s *scriptStats) register(t *vm.Thread, name string, gauge bool) string {
 	t.SpendSteps(50 + len(name))
 	name = strings.Map(func(r rune) rune {
@@ -56,7 +58,8 @@ func (s *scriptStats) register(t *vm.Thread, name string, gauge bool) string {
 	return "http.lua." + name
 }
 
-// histogram has only the sum and the number of the recorded values.
+// A histogram is a script's histogram metric. It keeps only the sum and the
+// number of the recorded values.
 type histogram struct{ sum, count *metrics.Counter }
 
 // statsMethods returns the methods of handle:stats().
@@ -82,7 +85,8 @@ func statsMethods() vm.Library {
 	}
 }
 
-// amount returns the argument by which a statistic changes.
+// amountArg returns the argument by which a metric changes. It raises an error
+// if the argument is negative.
 func amountArg(t *vm.Thread) int64 {
 	n := int64(t.CheckNumber(2))
 	if n < 0 {

@@ -9,7 +9,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/lua/vm"
 )
 
-// metadataMethods returns the methods of read-only metadata.
+// metadataMethods returns the Lua methods of a read-only metadata object.
 func metadataMethods() vm.Library {
 	of := receiverData[*structpb.Struct]
 	return vm.Library{
@@ -26,7 +26,7 @@ func routeMethods() vm.Library {
 	}
 }
 
-// structPairs returns an iterator over a copy of s.
+// structPairs pushes a Lua iterator over a copy of s.
 func structPairs(t *vm.Thread, s *structpb.Struct) int {
 	return t.Return(t.Function(vm.NextEntry), structToLua(t, cmp.Or(s, &structpb.Struct{})), vm.Value{})
 }
@@ -49,7 +49,7 @@ func dynamicMetadataMethods() vm.Library {
 	}
 }
 
-// namespaces returns all of m as one struct.
+// metadataToStruct returns a struct that has one field for each namespace of m.
 func metadataToStruct(m *filter.Metadata) *structpb.Struct {
 	all := &structpb.Struct{Fields: map[string]*structpb.Value{}}
 	m.Namespaces(func(name string, s *structpb.Struct) bool {
@@ -124,8 +124,9 @@ func connectionInfoMethods() vm.Library {
 	}
 }
 
-// sslMethods describes the TLS session of the HBONE tunnel. A mesh certificate
-// has a SPIFFE identity, but no subject and no DNS names.
+// sslMethods returns the Lua methods that describe the TLS session of the HBONE
+// tunnel. A mesh certificate has a SPIFFE identity, but no subject and no DNS
+// names.
 func sslMethods() vm.Library {
 	list := func(of func(x *filter.Exchange) string) vm.Native {
 		return func(t *vm.Thread) int {

@@ -1,15 +1,15 @@
-// Package mongo is the place of mongo_proxy in a chain.
+// Package mongo provides a no-op replacement for Envoy's mongo_proxy filter.
 //
-// What it does: nothing. In Envoy the filter reads along in MongoDB's protocol to count commands and, when its configuration
-// says so, to log them or to delay them; it changes no byte and denies nobody, and the tcp_proxy behind it does the work. istiod
-// puts it before the tcp_proxy of each Mongo port, by default.
+// In Envoy, the filter inspects the MongoDB protocol to count commands and, if
+// configured, to log or delay them. It never changes data or denies a
+// connection, and the tcp_proxy after it forwards the traffic. By default,
+// istiod inserts the filter before the tcp_proxy of each Mongo port.
 //
-// Configured by: envoy.extensions.filters.network.mongo_proxy.v3.MongoProxy (stat_prefix). Refuses: nothing. Notes: that there
-// are no mongo.* counters, and the fields access_log, delay, commands and emit_dynamic_metadata.
-//
-// Writes: nothing.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// The filter is configured by
+// envoy.extensions.filters.network.mongo_proxy.v3.MongoProxy. No setting makes
+// the proxy fail closed. The proxy reports that the mongo.* counters are
+// missing, and reports and ignores the fields access_log, delay, commands and
+// emit_dynamic_metadata.
 package mongo
 
 import (
@@ -18,7 +18,7 @@ import (
 	mongov3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/mongo_proxy/v3"
 )
 
-// Network returns the compiler.
+// Network returns the filter's compiler.
 func Network() filter.Compiler[filter.Network] {
 	return filter.NewCompiler(func(name filter.Named, c *mongov3.MongoProxy) (filter.Network, error) {
 		f := &filter.Noop{Named: name, NoteList: []string{"stat_prefix: MongoDB commands are not counted"}}

@@ -10,11 +10,14 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 )
 
-// maxName bounds a value in baggage, in bytes: no name in Kubernetes is longer, and what is longer is left out.
+// maxValueLen is the maximum length of a baggage value, in bytes. No Kubernetes
+// name is longer, and longer values are ignored.
 const maxValueLen = 253
 
-// ParseBaggage reads what a ztunnel or a waypoint says of a workload in the header baggage: "k8s.deployment.name=cart,service.name=cart,…".
-// nil: nothing that is known here.
+// ParseBaggage parses the baggage header in which a ztunnel or waypoint
+// describes a workload, for example
+// "k8s.deployment.name=cart,service.name=cart". It returns nil if s contains no
+// recognized key with a usable value.
 func ParseBaggage(s string) *telemetry.Peer {
 	var p telemetry.Peer
 	for member := range strings.SplitSeq(s, ",") {
@@ -35,7 +38,8 @@ func ParseBaggage(s string) *telemetry.Peer {
 			p.Zone = value
 		case "k8s.deployment.name", "k8s.pod.name", "k8s.job.name", "k8s.cronjob.name":
 			p.Workload, p.Type = value, strings.Split(key, ".")[1]
-		// One of the two says both, unless the other is there too.
+		// The service.* and app.* keys each default to the value of their
+		// counterpart.
 		case "service.name":
 			p.CanonicalService = value
 			p.App = cmp.Or(p.App, value)
@@ -56,7 +60,8 @@ func ParseBaggage(s string) *telemetry.Peer {
 	return &p
 }
 
-// Baggage is what a proxy says of itself in the header baggage, from its node's metadata. Empty if they say nothing.
+// Baggage returns the baggage header value that describes the proxy with the
+// given xDS node. It returns "" if the node has no relevant metadata.
 func Baggage(node *corev3.Node) string {
 	meta := node.GetMetadata().GetFields()
 	labels := meta["LABELS"].GetStructValue().GetFields()
@@ -94,7 +99,9 @@ func Baggage(node *corev3.Node) string {
 	return strings.Join(parts, ",")
 }
 
-// ownerType is the kind in "kubernetes://apis/apps/v1/namespaces/shop/deployments/waypoint".
+// ownerKind returns the workload kind in an owner reference such as
+// "kubernetes://apis/apps/v1/namespaces/shop/deployments/waypoint". It returns
+// "pod" if the kind is not recognized.
 func ownerKind(owner, workload string) string {
 	rest, ok := strings.CutSuffix(owner, "s/"+workload)
 	if kind := rest[strings.LastIndexByte(rest, '/')+1:]; ok &&
@@ -104,14 +111,17 @@ func ownerKind(owner, workload string) string {
 	return "pod"
 }
 
-// peers keeps what baggage said, so that a workload that says the same is the same pointer: metrics use it as a key.
+// A baggageCache caches parsed baggage headers, so that equal headers yield the
+// same *telemetry.Peer. Metrics use that pointer as a key.
 type baggageCache struct {
 	mu        sync.RWMutex
 	byBaggage map[string]*telemetry.Peer
-	keyBytes  int // bytes of the keys
+	keyBytes  int // total length of the keys
 }
 
-// maxKnown bounds the keys, in bytes: some 10,000 workloads of the usual 200 bytes. Clients write them, so with more all are forgotten.
+// maxCacheBytes limits the total length of the keys in a [baggageCache]. It
+// allows about 10,000 workloads at the typical 200 bytes. Clients control the
+// keys, so the whole cache is cleared when it exceeds the limit.
 const maxCacheBytes = 2 << 20
 
 func (p *baggageCache) lookup(baggage string) *telemetry.Peer {
@@ -121,7 +131,7 @@ func (p *baggageCache) lookup(baggage string) *telemetry.Peer {
 	if ok {
 		return peer
 	}
-	baggage = strings.Clone(baggage) // it is part of a request's head
+	baggage = strings.Clone(baggage) // do not retain the request's header buffer
 	peer = ParseBaggage(baggage)
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -16,10 +16,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// As istiod sends it with AMBIENT_ENABLE_BAGGAGE.
+// baggageConfig is the configuration that istiod sends with
+// AMBIENT_ENABLE_BAGGAGE.
 const baggageConfig = `{"downstream_discovery":[{"workload_discovery":{}},{"baggage":{}}],"downstream_propagation":[{"baggage":{}}],"shared_with_upstream":true}`
 
-// What a client's proxy says counts for clients that workload discovery does not know, and says what Istio's own proxy makes of it.
+// TestDiscoveryByBaggage verifies that the baggage header identifies clients
+// that workload discovery does not know, with the same result as in Istio's
+// proxy.
 func TestDiscoveryByBaggage(t *testing.T) {
 	f := MustCompile(t, peermetadata.HTTP(testOptions), "n", ParseJSON(t, &structpb.Struct{}, baggageConfig))
 	if len(Notes(f)) != 0 {
@@ -69,7 +72,8 @@ func TestDiscoveryByBaggage(t *testing.T) {
 	}
 }
 
-// The proxy tells who it is, in answers and requests as configured, in the form that Istio's own proxy has.
+// TestBaggagePropagation verifies that the proxy advertises its workload in
+// requests and responses as configured, in the same format as Istio's proxy.
 func TestBaggagePropagation(t *testing.T) {
 	node := &corev3.Node{Locality: &corev3.Locality{Region: "eu", Zone: "eu-1"}, Metadata: &structpb.Struct{}}
 	ParseJSON(t, node.Metadata, `{"WORKLOAD_NAME":"waypoint","NAMESPACE":"shop","CLUSTER_ID":"east","NAME":"waypoint-1",

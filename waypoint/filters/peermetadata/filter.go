@@ -1,24 +1,36 @@
-// Package peermetadata finds out which workload the client is, and says which one this proxy is.
+// Package peermetadata implements Istio's peer metadata filters, which identify
+// the client's workload and advertise this proxy's workload.
 //
-// What it does: looks the client's address up among the workloads that the control plane knows, or reads what the client's proxy says in
-// the header baggage; in the order of the configuration, until one of them knows. The endpoint's workload is looked up by the request's
-// own life, once an endpoint has been chosen, so that part of the configuration needs no filter.
+// The HTTP filter tries the configured discovery methods in order until one
+// identifies the client. It either looks up the client's address among the
+// workloads known to the control plane, or parses the baggage header from the
+// client's proxy. The address is not looked up if x-forwarded-network names a
+// different network, because it belongs to that network. The upstream workload
+// is looked up by the exchange after an endpoint has been chosen, so upstream
+// discovery needs no filter.
 //
-// Configured by: a TypedStruct io.istio.http.peer_metadata.Config (downstream_discovery: workload_discovery, baggage; upstream_discovery:
-// workload_discovery; downstream_propagation and upstream_propagation: baggage; shared_with_upstream, for a CONNECT); network:
-// envoy.tcp.metadataexchange.config.MetadataExchange (enable_discovery; protocol is an ALPN name that is never negotiated inside a tunnel).
-// The two messages of envoy.extensions.network_filters.peer_metadata carry peers across an internal connection that does not
-// exist here: package config leaves them out.
+// The HTTP filter is configured by the TypedStruct
+// io.istio.http.peer_metadata.Config and supports:
+//   - downstream_discovery with workload_discovery and baggage
+//   - upstream_discovery with workload_discovery
+//   - downstream_propagation and upstream_propagation with baggage
+//   - shared_with_upstream, for CONNECT requests
 //
-// Refuses: nothing; peers are labels of metrics and columns of logs, and no policy asks for them. Notes: every other field by name, such
-// as discovery by istio_headers.
+// The network filter is configured by
+// envoy.tcp.metadataexchange.config.MetadataExchange and supports
+// enable_discovery. Its protocol field is an ALPN name that is never negotiated
+// inside a tunnel. The two messages of
+// envoy.extensions.network_filters.peer_metadata carry peers across an internal
+// connection that this proxy does not have, so package config omits them.
 //
-// Writes: Record.Source (downstream_peer, downstream_peer_obj in log formats); for a connection, and a CONNECT whose tunnel is to
-// know its client, Conn.Peer; the header baggage of answers and requests.
+// No setting makes the proxy fail closed, because peer metadata appears only in
+// metrics and logs and no policy reads it. The proxy reports and ignores every
+// other field, such as discovery by istio_headers.
 //
-// With x-forwarded-network naming another network than this one's, the address is that network's, and is not looked up.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// The filters set Record.Source, which log formats read as downstream_peer and
+// downstream_peer_obj. They set Conn.Peer for a TCP connection, and for a
+// CONNECT request with shared_with_upstream. The HTTP filter can also set the
+// baggage header of requests and responses.
 package peermetadata
 
 import (
@@ -35,14 +47,17 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
-// Options are what the filters need to know.
+// Options holds the dependencies of the filters.
 type Options struct {
-	// Peer finds the workload that has an address, nil if none is known. It returns the same pointer for the same workload as
-	// long as the workload does not change: metrics use it as a key.
+	// Peer returns the workload with the given address, or nil if the address
+	// is unknown. It must return the same pointer as long as the workload is
+	// unchanged, because metrics use the pointer as a key.
 	Peer func(netip.Addr) *telemetry.Peer
-	// Network is the name of this proxy's network (node metadata NETWORK); empty if it has none.
+	// Network is the name of this proxy's network, from the node metadata
+	// NETWORK. It may be empty.
 	Network string
-	// Baggage is what this proxy says of itself; see [Baggage].
+	// Baggage is the value of the baggage header that describes this proxy. See
+	// [Baggage].
 	Baggage string
 }
 
@@ -65,7 +80,8 @@ func HTTP(o Options) filter.Compiler[filter.HTTP] {
 	})
 }
 
-// MetadataExchange returns the compiler of the network filter istio.metadata_exchange.
+// MetadataExchange returns the compiler of the network filter
+// istio.metadata_exchange.
 func MetadataExchange(o Options) filter.Compiler[filter.Network] {
 	return filter.NewCompiler(func(name filter.Named, c *structpb.Struct) (filter.Network, error) {
 		r := configReader{fields: c.GetFields()}
@@ -75,13 +91,15 @@ func MetadataExchange(o Options) filter.Compiler[filter.Network] {
 	})
 }
 
-// The methods by which peers are found and told.
+// These are the supported methods of peer discovery and propagation.
 const (
 	methodWorkloadDiscovery = "workload_discovery"
 	methodBaggage           = "baggage"
 )
 
-// reader takes fields out of a TypedStruct, whose names are in either of the two forms that protobuf has in JSON.
+// A configReader reads the fields of a TypedStruct and tracks which of them
+// were used. It accepts both the snake_case and the camelCase JSON name of a
+// field.
 type configReader struct {
 	fields   map[string]*structpb.Value
 	consumed []string
@@ -97,7 +115,8 @@ func (r *configReader) field(name string) *structpb.Value {
 	return r.fields[camel]
 }
 
-// methods returns which of the known methods a list has, in its order, and notes the others.
+// methods returns the methods in the named list field that are among known, in
+// their configured order. It records a note for each unsupported method.
 func (r *configReader) methods(name string, known ...string) (list []string) {
 	for i, method := range r.field(name).GetListValue().GetValues() {
 		for kind := range method.GetStructValue().GetFields() {
@@ -111,7 +130,8 @@ func (r *configReader) methods(name string, known ...string) (list []string) {
 	return list
 }
 
-// rest are the notes, with the fields that nobody asked for.
+// collectNotes returns the recorded notes and a note for each field that was
+// never read, in sorted order.
 func (r *configReader) collectNotes() []string {
 	for name := range r.fields {
 		if !slices.Contains(r.consumed, name) {
@@ -140,11 +160,13 @@ type httpFilter struct {
 	propagateDownstream, propagateUpstream bool
 }
 
-// Request finds the client.
+// Request identifies the client's workload and, if configured, adds this
+// proxy's baggage header to the request.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if len(f.discoveryMethods) > 0 {
 		x.Record.Source = f.findPeer(x)
-		if f.sharedWithUpstream && x.Request.Method == http.MethodConnect { // then the connection is this request's alone
+		// A CONNECT does not share its Conn.
+		if f.sharedWithUpstream && x.Request.Method == http.MethodConnect {
 			x.Conn.Peer = x.Record.Source
 		}
 	}
@@ -165,7 +187,7 @@ func (f *httpFilter) findPeer(x *filter.Exchange) *telemetry.Peer {
 				peer = f.baggageCache.lookup(value)
 			}
 		case otherNetwork:
-		case x.Record.Source != nil: // the owner of the connection has found it already
+		case x.Record.Source != nil: // already looked up for the connection
 			peer = x.Record.Source
 		default:
 			peer = f.options.Peer(x.Conn.Remote.Addr().Unmap())
@@ -177,10 +199,11 @@ func (f *httpFilter) findPeer(x *filter.Exchange) *telemetry.Peer {
 	return nil
 }
 
-// answering is the filter when it says in answers who this proxy is.
+// A responseBaggageFilter is an httpFilter that also advertises this proxy's
+// workload in responses.
 type responseBaggageFilter struct{ *httpFilter }
 
-// Response adds the header.
+// Response sets the baggage header that describes this proxy.
 func (f responseBaggageFilter) Response(x *filter.Exchange) {
 	x.Response.Fields.Set(header.Baggage, f.options.Baggage)
 }
@@ -192,7 +215,7 @@ type networkFilter struct {
 	discoveryEnabled bool
 }
 
-// Connect finds the client. It denies nobody.
+// Connect identifies the client's workload. It never denies the connection.
 func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
 	if f.discoveryEnabled && c.Peer == nil {
 		c.Peer = f.options.Peer(c.Remote.Addr().Unmap())

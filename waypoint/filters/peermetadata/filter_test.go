@@ -73,7 +73,8 @@ func TestWorkloadDiscovery(t *testing.T) {
 	}
 }
 
-// The inside of a tunnel knows its client from the CONNECT, if that is to be shared.
+// TestConnectSharesPeerWithTunnel verifies that the client found for a CONNECT
+// request is passed to the tunnel only if shared_with_upstream is set.
 func TestConnectSharesPeerWithTunnel(t *testing.T) {
 	for config, want := range map[string]*telemetry.Peer{
 		downstreamConfig: webPeer, `{"downstream_discovery":[{"workload_discovery":{}}]}`: nil,

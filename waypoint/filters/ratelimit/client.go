@@ -17,19 +17,26 @@ import (
 	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
 )
 
-// hitsKey is the filter state that says how much a request counts.
+// hitsAddendKey is the filter state key that holds the number of hits that a
+// request counts as.
 const hitsAddendKey = "envoy.ratelimit.hits_addend"
 
-// question is what the service is asked about a request.
+// A limitQuery holds the data that is sent to the rate limit service for one
+// request.
 type limitQuery struct {
-	domain        string
-	descriptors   []route.Descriptor
-	cluster       string // where the request goes
-	hasOtherPhase bool   // there are limits that count it when it is over, or the other way round
+	domain      string
+	descriptors []route.Descriptor
+	cluster     string // the request's upstream cluster
+	// hasOtherPhase is true if some limits were skipped because they apply in
+	// the other phase. The two phases are the start of the request and, with
+	// apply_on_stream_done, its end.
+	hasOtherPhase bool
 }
 
-// describe describes the request. done asks for the limits that count it when it is over. A request that is not forwarded, or whose cluster
-// is not there, is not asked about.
+// buildQuery generates the descriptors for the request x. If done is true, it
+// uses only the limits with apply_on_stream_done, and otherwise only the other
+// limits. The query is empty if the request is not forwarded or its cluster
+// does not exist.
 func (f *httpFilter) buildQuery(x *filter.Exchange, done bool) (q limitQuery) {
 	r, clusterName := x.Route()
 	matched, _ := r.(*route.Route)
@@ -69,7 +76,7 @@ func (q *limitQuery) addDescriptors(limits []route.RateLimit, stage uint32, x *f
 	}
 }
 
-// message is the question as the service gets it.
+// toProto returns q as a request message for the rate limit service.
 func (q *limitQuery) toProto(x *filter.Exchange) *servicev3.RateLimitRequest {
 	m := &servicev3.RateLimitRequest{Domain: q.domain}
 	if v, ok := x.FilterState(hitsAddendKey); ok {
@@ -97,12 +104,14 @@ func (q *limitQuery) toProto(x *filter.Exchange) *servicev3.RateLimitRequest {
 	return m
 }
 
-// valid makes s what protobuf takes as a string.
+// toValidUTF8 replaces invalid UTF-8 in s, which protobuf does not accept in
+// string fields.
 func toValidUTF8(s string) string { return strings.ToValidUTF8(s, "\uFFFD") }
 
 const rpcMethod = "/envoy.service.ratelimit.v3.RateLimitService/ShouldRateLimit"
 
-// ask waits for the service's answer, at most for the timeout, and no longer than the client does.
+// callService sends q to the rate limit service and waits for the response. It
+// stops waiting when the filter's timeout expires or the client disconnects.
 func (f *httpFilter) callService(
 	x *filter.Exchange, q *servicev3.RateLimitRequest,
 ) (*servicev3.RateLimitResponse, error) {
@@ -113,13 +122,18 @@ func (f *httpFilter) callService(
 }
 
 const (
-	// settling bounds the calls for requests that are over: nobody waits for them, so nobody slows down when the service does.
+	// maxStreamDoneCalls limits a filter's concurrent calls for finished
+	// requests. No client waits for these calls, so a slow service would cause
+	// no backpressure.
 	maxStreamDoneCalls = 1000
-	// settleTimeout is for those whose filter has no timeout.
+	// streamDoneTimeout is the timeout of a call for a finished request if the
+	// filter has no timeout.
 	streamDoneTimeout = 5 * time.Second
 )
 
-// settle tells the service of a request that is over, where limits ask for that.
+// reportStreamDone asynchronously reports a finished request to the service,
+// for the limits with apply_on_stream_done. It drops the report if too many
+// such calls are in flight.
 func (f *httpFilter) reportStreamDone(x *filter.Exchange) {
 	query := f.buildQuery(x, true)
 	if len(query.descriptors) == 0 {
@@ -142,7 +156,9 @@ func (f *httpFilter) recordCallResult(err error) {
 	f.Services.RecordCall("the rate limit service", f.service.Cluster, f.failureModeDeny.Numerator > 0, err)
 }
 
-// headers are those that the answer adds to the response, whatever it says.
+// headersToAdd returns the headers to add to the downstream response, given the
+// service's response a, as alternating names and values. They apply whether or
+// not the request is limited.
 func (f *httpFilter) headersToAdd(
 	a *servicev3.RateLimitResponse, descriptors []route.Descriptor, overLimit bool,
 ) (list []string) {
@@ -155,13 +171,16 @@ func (f *httpFilter) headersToAdd(
 	return append(list, f.limitHeaders(a.GetStatuses(), descriptors)...)
 }
 
-// tell makes the x-ratelimit headers (draft-polli-ratelimit-headers-03): the limit with the fewest requests left, if clients may know of it,
-// and all that they may know of.
+// limitHeaders returns the x-ratelimit-* headers
+// (draft-polli-ratelimit-headers-03). They describe the limit with the fewest
+// remaining requests and list every limit that may be disclosed to clients.
+// limitHeaders returns nil if the limit with the fewest remaining requests may
+// not be disclosed.
 func (f *httpFilter) limitHeaders(
 	statuses []*servicev3.RateLimitResponse_DescriptorStatus, descriptors []route.Descriptor,
 ) []string {
 	var nearest *servicev3.RateLimitResponse_DescriptorStatus
-	disclose := false // clients may know of it
+	disclose := false // whether clients may see nearest
 	var policy strings.Builder
 	for i, s := range statuses {
 		l := s.GetCurrentLimit()
@@ -197,7 +216,8 @@ func (f *httpFilter) limitHeaders(
 	}
 }
 
-// window is a limit's unit in seconds; 0: not known.
+// windowSeconds returns the length of the limit's time window in seconds, or 0
+// if its unit is unknown.
 func windowSeconds(l *servicev3.RateLimitResponse_RateLimit) uint64 {
 	const minute, hour, day = 60, 60 * 60, 24 * 60 * 60
 	seconds := map[servicev3.RateLimitResponse_RateLimit_Unit]uint64{
@@ -212,7 +232,8 @@ func windowSeconds(l *servicev3.RateLimitResponse_RateLimit) uint64 {
 	return seconds
 }
 
-// untilReset is for how many seconds the longest of the limits that were reached holds; 0: there is none.
+// secondsUntilReset returns the number of seconds until all exceeded limits in
+// a have been reset, or 0 if no limit is exceeded.
 func secondsUntilReset(a *servicev3.RateLimitResponse) (longest int64) {
 	for _, s := range a.GetStatuses() {
 		if s.GetCode() == servicev3.RateLimitResponse_OVER_LIMIT {

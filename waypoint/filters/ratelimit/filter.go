@@ -1,21 +1,32 @@
-// Package ratelimit asks a rate limit service whether a request may pass.
+// Package ratelimit implements Envoy's global rate limit filter, which calls a
+// rate limit service to decide whether a request may pass.
 //
-// What it does: describes the request as rate_limits say, of the filter or else of the route and its virtual host, and asks the service,
-// which counts. A request without a description is not asked about. The answer 429 is given when the service says that there are too many.
-// A service that cannot be reached in time lets the request pass, unless failure_mode_deny is set.
+// The filter generates descriptors from its rate_limits, or else from those of
+// the route and its virtual host, and sends them to the service. It makes no
+// call for a request without descriptors. If the service reports that a limit
+// is exceeded, the request gets 429. If the call fails or times out, the
+// request passes, unless failure_mode_deny is set. The filter state
+// envoy.ratelimit.hits_addend sets the cost of the request.
 //
-// Configured by: envoy.extensions.filters.http.ratelimit.v3.RateLimit, and RateLimitPerRoute at routes (all fields, save that runtime keys
-// have their default value: there is no runtime). The service is an address (google_grpc), or a cluster of the configuration (envoy_grpc), whose TLS and HBONE hold;
-// istiod sends one if the EnvoyFilter's annotation envoyfilter.istio.io/referenced-services names the service. The filter state
-// envoy.ratelimit.hits_addend is how much the request counts.
+// The filter is configured by
+// envoy.extensions.filters.http.ratelimit.v3.RateLimit, and per route by
+// RateLimitPerRoute. Runtime keys are ignored and their default values apply.
+// The proxy fails closed on google_grpc with credentials, and on actions that
+// are extensions. All other fields are supported.
 //
-// Refuses: google_grpc with credentials; actions that are extensions.
+// The service is either an address (google_grpc) or a cluster (envoy_grpc),
+// whose TLS and HBONE settings then apply. istiod sends that cluster if the
+// EnvoyFilter's annotation envoyfilter.istio.io/referenced-services names the
+// service.
 //
-// Writes: response flags RL, with details request_rate_limited, x-envoy-ratelimited and the service's body, and RLSE, with details
-// rate_limiter_error and status 500; headers that the service adds, x-ratelimit-limit, -remaining and -reset, retry-after; dynamic metadata
-// of the service; counters cluster.<the route's>.ratelimit.ok, over_limit, error and failure_mode_allowed.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// A limited request has the response flag RL, the details request_rate_limited,
+// the header x-envoy-ratelimited and the body from the service. A request
+// rejected after a failed call has the flag RLSE, the details
+// rate_limiter_error and status 500. The filter also adds the headers and
+// dynamic metadata from the service and, if configured, x-ratelimit-limit,
+// x-ratelimit-remaining, x-ratelimit-reset and retry-after. The counters are
+// cluster.<upstream cluster>.ratelimit.ok, over_limit, error and
+// failure_mode_allowed.
 package ratelimit
 
 import (
@@ -41,7 +52,7 @@ import (
 	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
 )
 
-// HTTP returns the compiler.
+// HTTP returns the filter's compiler.
 func HTTP(deps deps.Deps) filter.Compiler[filter.HTTP] {
 	o := deps.WithDefaults()
 	out := filter.NewCompiler(func(name filter.Named, c *limitv3.RateLimit) (filter.HTTP, error) {
@@ -50,7 +61,8 @@ func HTTP(deps deps.Deps) filter.Compiler[filter.HTTP] {
 	return filter.WithPerRoute(out, func(c *limitv3.RateLimitPerRoute) (any, error) { return compileRoute(c, o) })
 }
 
-// defaultTimeout is Envoy's for a call to the service.
+// defaultTimeout is Envoy's default timeout for a call to the rate limit
+// service.
 const defaultTimeout = 20 * time.Millisecond
 
 func compile(name filter.Named, c *limitv3.RateLimit, o *deps.Deps) (filter.HTTP, error) {
@@ -96,10 +108,10 @@ func compile(name filter.Named, c *limitv3.RateLimit, o *deps.Deps) (filter.HTTP
 	return f, err
 }
 
-// perRoute is a RateLimitPerRoute.
+// A perRoute is a compiled RateLimitPerRoute.
 type perRoute struct {
 	filter.NoteList
-	domain     string // "": the filter's
+	domain     string // if empty, the filter's domain applies
 	rateLimits []route.RateLimit
 	hostLimits route.HostLimitMode
 }
@@ -122,12 +134,12 @@ type httpFilter struct {
 	filter.Named
 	filter.NoteList
 	service *rpc.Service
-	timeout time.Duration // 0: none
+	timeout time.Duration // 0 for no timeout
 
 	domain      string
 	stage       uint32
-	requestType string            // request_type
-	rateLimits  []route.RateLimit // rate_limits of the filter; none: those of the route
+	requestType string
+	rateLimits  []route.RateLimit // if empty, the route's rate_limits apply
 
 	enabled, enforced, failureModeDeny callout.Fraction
 
@@ -137,16 +149,17 @@ type httpFilter struct {
 	sendLimitedHeader, sendLimitHeaders, sendRetryAfter bool
 	metadataNamespace, statPrefix                       string
 
-	streamDoneCalls atomic.Int64 // calls for requests that are over
+	streamDoneCalls atomic.Int64 // in-flight calls for finished requests
 }
 
-// kept is what the filter remembers of a request until it is over.
+// A requestState holds the data that the filter keeps for a request until it
+// finishes.
 type requestState struct {
-	headers             []string // for the response: name, value, name, value
-	hasStreamDoneLimits bool     // there are limits that count the request when it is over
+	headers             []string // alternating response header names and values
+	hasStreamDoneLimits bool     // some limits have apply_on_stream_done
 }
 
-// Request asks the service.
+// Request calls the rate limit service and applies its decision to the request.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if !f.enabled.Sample() || !f.matchesRequestType(x) {
 		return filter.Continue
@@ -196,7 +209,9 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	return filter.Continue
 }
 
-// concerns applies request_type. A request is internal by a header that no client of a waypoint can set.
+// matchesRequestType reports whether the request matches the filter's
+// request_type. A request is internal if it has the x-envoy-internal header,
+// which a waypoint's clients cannot set.
 func (f *httpFilter) matchesRequestType(x *filter.Exchange) bool {
 	if f.requestType == "" || f.requestType == "both" {
 		return true
@@ -218,7 +233,8 @@ func (f *httpFilter) replyOverLimit(
 	})
 }
 
-// Response adds the headers of the service's answer.
+// Response adds the response headers that resulted from the call to the rate
+// limit service.
 func (f *httpFilter) Response(x *filter.Exchange) {
 	k, ok := x.Local(f).(*requestState)
 	if !ok {
@@ -229,7 +245,8 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 	}
 }
 
-// Finish counts what is counted when a request is over.
+// Finish reports the finished request to the service if any of its limits has
+// apply_on_stream_done.
 func (f *httpFilter) Finish(x *filter.Exchange) {
 	k, ok := x.Local(f).(*requestState)
 	x.SetLocal(f, nil)
@@ -238,7 +255,8 @@ func (f *httpFilter) Finish(x *filter.Exchange) {
 	}
 }
 
-// count counts under Envoy's names: by the cluster that the request would go to.
+// incCounter increments the named rate limit counter. As in Envoy, the counter
+// belongs to the cluster that the request is routed to.
 func (f *httpFilter) incCounter(name, cluster string) {
 	f.Stats.Counter("cluster.{cluster_name}.ratelimit."+f.statPrefix+name, cluster).Inc()
 }

@@ -33,13 +33,14 @@ import (
 	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
 )
 
-// service is a rate limit service over real gRPC. It answers what a test says, in protobuf JSON.
+// A fakeService is a rate limit service that is served over real gRPC. It
+// returns the response that the test has set, which is given in protobuf JSON.
 type fakeService struct {
 	servicev3.UnimplementedRateLimitServiceServer
 	mu           sync.Mutex
 	responseJSON string
 	err          error
-	hang         chan struct{} // not nil: closed when a call hangs
+	hang         chan struct{} // if not nil, a call closes it and hangs
 	requests     []*servicev3.RateLimitRequest
 	lastMetadata metadata.MD
 	calls        chan struct{}
@@ -66,7 +67,7 @@ func (s *fakeService) ShouldRateLimit(
 	return a, err
 }
 
-// set changes what the service does.
+// update calls change with the service's lock held.
 func (s *fakeService) update(change func(s *fakeService)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -77,13 +78,13 @@ func (s *fakeService) setResponse(response string) {
 	s.update(func(s *fakeService) { s.responseJSON, s.err = response, nil })
 }
 
-// count is how many questions there were.
+// requestCount returns the number of requests that the service has received.
 func (s *fakeService) requestCount() (n int) {
 	s.update(func(s *fakeService) { n = len(s.requests) })
 	return n
 }
 
-// last is the last question, in one line.
+// lastRequest returns a one-line summary of the most recent request.
 func (s *fakeService) lastRequest() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -103,7 +104,8 @@ func (s *fakeService) lastRequest() string {
 	return strings.Join(out, " ")
 }
 
-// world has the service, and cluster "limits" that leads to it.
+// A fixture holds a running fakeService and a filter compiler whose clusters
+// include one for that service.
 type fixture struct {
 	t        *testing.T
 	service  *fakeService
@@ -124,7 +126,7 @@ func newFixture(t *testing.T) *fixture {
 	}
 	server := grpc.NewServer()
 	servicev3.RegisterRateLimitServiceServer(server, w.service)
-	go func() { _ = server.Serve(l) }() // ends with Stop
+	go func() { _ = server.Serve(l) }() // returns when Stop is called
 	t.Cleanup(server.Stop)
 
 	clusters := cluster.NewManager(cluster.Options{})
@@ -153,7 +155,8 @@ func newFixture(t *testing.T) *fixture {
 	return w
 }
 
-// filter builds one that asks a cluster; its timeout is long, as nothing here depends on speed.
+// buildFilter returns a filter that calls the service in the named cluster. Its
+// timeout is long, so that the tests do not depend on timing.
 func (w *fixture) buildFilter(cluster, config string) filter.HTTP {
 	w.t.Helper()
 	if config != "" {
@@ -167,7 +170,7 @@ func (w *fixture) buildFilter(cluster, config string) filter.HTTP {
 
 const serviceCluster = "outbound|8081||limits.shop"
 
-// request is one on a route whose rate_limits are given.
+// newRequest returns a request whose route has the given rate_limits.
 func (w *fixture) newRequest(rateLimits string, headers ...string) *filter.Exchange {
 	w.t.Helper()
 	rc := ParseJSON(w.t, &routev3.RouteConfiguration{},
@@ -184,7 +187,8 @@ func (w *fixture) newRequest(rateLimits string, headers ...string) *filter.Excha
 
 const perUserLimits = `[{"actions":[{"request_headers":{"header_name":"x-user","descriptor_key":"user"}},{"source_cluster":{}}]}]`
 
-// answerOf runs a request through the filter: the reply, nil if it went on, and the headers that the response gets.
+// runFilter runs the request x through f. It returns the local reply, or nil if
+// the request was allowed, and the headers that were added to the response.
 func runFilter(f filter.HTTP, x *filter.Exchange) (*filter.Reply, string) {
 	var r *filter.Reply
 	if f.Request(x) == filter.Stop {
@@ -317,7 +321,7 @@ func TestServiceFailure(t *testing.T) {
 		w.newRequest(perUserLimits, "x-user: joe")); r == nil || r.Status != 503 {
 		t.Errorf("%+v", r)
 	}
-	// The service is well again, and asked at once.
+	// After the service recovers, the next request calls it immediately.
 	w.service.setResponse(overLimitResponse)
 	if r, _ := runFilter(w.buildFilter(serviceCluster, ""), w.newRequest(perUserLimits, "x-user: joe")); r == nil {
 		t.Error("not limited")
@@ -328,7 +332,7 @@ func TestTimeout(t *testing.T) {
 	w := newFixture(t)
 	w.service.update(func(s *fakeService) { s.hang = make(chan struct{}) })
 	f := w.buildFilter(serviceCluster, `"failure_mode_deny":true`).(*httpFilter)
-	f.timeout = time.Millisecond // the call may not even get there
+	f.timeout = time.Millisecond // the call may not even reach the service
 	if r, _ := runFilter(f, w.newRequest(perUserLimits, "x-user: joe")); r == nil || r.Details != "rate_limiter_error" {
 		t.Errorf("%+v", r)
 	}
@@ -380,7 +384,8 @@ func TestRateLimitPrecedence(t *testing.T) {
 	}
 }
 
-// What is counted when the request is over limits nothing, and is counted of those that were let through.
+// TestApplyOnStreamDone verifies that a limit with apply_on_stream_done does
+// not block the request and is reported when the request finishes.
 func TestApplyOnStreamDone(t *testing.T) {
 	w := newFixture(t)
 	w.service.setResponse(overLimitResponse)

@@ -10,7 +10,9 @@ import (
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 )
 
-// The race detector makes sync.Pool drop things on purpose, hence the build constraint.
+// TestRequestDoesNotAllocate verifies that allowing a request does not
+// allocate. The file is excluded from race builds, because the race detector
+// makes sync.Pool drop items on purpose.
 func TestRequestDoesNotAllocate(t *testing.T) {
 	for name, rules := range map[string]string{
 		"get only": singlePolicyJSON("ALLOW", "ns[default]-policy[allow-get]-rule[0]",

@@ -8,24 +8,28 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// auditLine is what the logger StdoutAuditLog writes: the members that gRPC's logger of that name has, and those that say what a
-// request is without gRPC.
+// An auditLine is the JSON record that the StdoutAuditLog logger writes. It has
+// the fields of gRPC's logger of the same name, and additional fields that
+// describe requests other than gRPC calls.
 type auditLine struct {
 	Timestamp time.Time `json:"timestamp"`
-	// Filter is the name of the filter that decided; gRPC has the name of its policy file here.
+	// Filter is the name of the filter that made the decision. gRPC uses this
+	// field for the name of its policy file.
 	Filter      string `json:"policy_name"`
-	MatchedRule string `json:"matched_rule"` // "" when no policy matched
+	MatchedRule string `json:"matched_rule"` // empty if no policy matched
 	Authorized  bool   `json:"authorized"`
-	Shadow      bool   `json:"shadow,omitempty"` // it would have been, by shadow rules
+	Shadow      bool   `json:"shadow,omitempty"` // decided by shadow rules, so not enforced
 	Principal   string `json:"principal"`
 	Source      string `json:"source,omitempty"`
 	Destination string `json:"destination,omitempty"`
 	Method      string `json:"method,omitempty"`
 	Authority   string `json:"authority,omitempty"`
-	Path        string `json:"rpc_method,omitempty"` // without its query, which may hold what a log is not to hold
+	// Path omits the query, which may contain sensitive data.
+	Path string `json:"rpc_method,omitempty"`
 }
 
-// writeAudit writes one decision as a line.
+// writeAuditLine writes the decision d of the named filter to w as one line of
+// JSON. shadow specifies whether shadow rules made the decision.
 func writeAuditLine(w io.Writer, name string, q *authzQuery, d *authz.Decision, shadow bool) {
 	r := &q.request
 	line := auditLine{
@@ -43,10 +47,10 @@ func writeAuditLine(w io.Writer, name string, q *authzQuery, d *authz.Decision, 
 		line.Destination = r.Destination.String()
 	}
 	b, err := json.Marshal(map[string]auditLine{"rbac_audit_log": line})
-	if err != nil { // no member can fail
+	if err != nil { // unreachable: all fields can be marshaled
 		return
 	}
-	_, _ = w.Write(append(b, '\n')) // whether a line could be written changes no decision
+	_, _ = w.Write(append(b, '\n')) // a write error must not affect the decision
 }
 
 func withoutQuery(path string) string {

@@ -23,7 +23,9 @@ import (
 	networkv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/rbac/v3"
 )
 
-// What is known of a connection after policy: the verdict, with a reason where it was denied, or where somebody wants one.
+// TestConnectionRecordsDecision verifies that a connection records the policy's
+// decision. It also records a reason if the connection is denied or if
+// telemetry needs one.
 func TestConnectionRecordsDecision(t *testing.T) {
 	port := func(action, p string) string {
 		return `"rules":` +
@@ -33,7 +35,7 @@ func TestConnectionRecordsDecision(t *testing.T) {
 		config         string
 		wanted         telemetry.Details
 		passes         bool
-		policy, detail string // "" where there is no verdict, or no reason
+		policy, detail string // empty if there is no decision or reason
 	}{
 		{config: `"shadow_rules_stat_prefix":"x"`, passes: true},
 		{config: `"shadow_rules":{}`, passes: true},
@@ -63,7 +65,9 @@ func TestConnectionRecordsDecision(t *testing.T) {
 	}
 }
 
-// A server name with a dot at its end is the same name to many servers: it has to pass with and without it.
+// TestSNIWithTrailingDot verifies that a server name with a trailing dot must
+// be allowed both with and without the dot, because many servers treat the two
+// as the same name.
 func TestSNIWithTrailingDot(t *testing.T) {
 	for _, c := range []struct {
 		action, policy, sni string
@@ -89,7 +93,8 @@ func TestSNIWithTrailingDot(t *testing.T) {
 	}
 }
 
-// The reason why a name with a dot has passed is about the name as the client sent it.
+// TestReasonKeepsTrailingDot verifies that the reason for allowing a server
+// name with a trailing dot quotes the name as the client sent it.
 func TestReasonKeepsTrailingDot(t *testing.T) {
 	f := MustCompile(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n",
 		ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+
@@ -101,7 +106,8 @@ func TestReasonKeepsTrailingDot(t *testing.T) {
 	}
 }
 
-// A client whose certificate has no URI goes by its DNS names, or by its subject.
+// TestPrincipalFallsBackToDNSOrSubject verifies that a client whose certificate
+// has no URI SAN is matched by its DNS names or its subject.
 func TestPrincipalFallsBackToDNSOrSubject(t *testing.T) {
 	for name, passes := range map[string]bool{"web.example": true, "CN=web": true, "other.example": false} {
 		f := MustCompile(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n",
@@ -117,7 +123,9 @@ func TestPrincipalFallsBackToDNSOrSubject(t *testing.T) {
 	}
 }
 
-// The prefix of a network filter's counters gets a dot if it has none. There are no counters per policy.
+// TestNetworkFilterCounters verifies that a dot is appended to a network
+// filter's stat prefix if necessary, and that the filter has no per-policy
+// counters.
 func TestNetworkFilterCounters(t *testing.T) {
 	stats, rules := metrics.NewStats(), singlePolicyJSON("ALLOW", "p", matchAnyJSON, matchAnyJSON)
 	f := MustCompile(t, rbac.Network(rbac.Options{Stats: stats}), "n",
@@ -138,7 +146,9 @@ func TestNetworkFilterRejectsHTTPConfig(t *testing.T) {
 	}
 }
 
-// An address that is not known matches a denial by it: there is no port 0 to be mistaken for.
+// TestUnknownDestinationMatchesDeny verifies that an unknown destination
+// address matches a DENY rule on that address. It must not be mistaken for an
+// address with port 0.
 func TestUnknownDestinationMatchesDeny(t *testing.T) {
 	f := MustCompile(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n",
 		ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+
@@ -151,7 +161,9 @@ func TestUnknownDestinationMatchesDeny(t *testing.T) {
 	}
 }
 
-// Who a connection is from, in the lines for people: its principal in the mesh, else the name in its certificate, else its address.
+// TestSourceInAuditAndDenialLogs verifies how logs identify the source of a
+// connection. The mesh principal is preferred. Without one, the audit log uses
+// the certificate's URI SAN and the denial log uses the address.
 func TestSourceInAuditAndDenialLogs(t *testing.T) {
 	const audited = `{"action":"ALLOW","policies":{},"audit_logging_options":{"audit_condition":"ON_DENY_AND_ALLOW","logger_configs":[{"audit_logger":{"name":"s","typed_config":{"@type":"type.googleapis.com/envoy.extensions.rbac.audit_loggers.stream.v3.StdoutAuditLog"}}}]}}`
 	for _, c := range []struct {
@@ -187,7 +199,7 @@ func TestSourceInAuditAndDenialLogs(t *testing.T) {
 		}
 		ended, end := context.WithCancel(t.Context())
 		end()
-		if err := events.Run(ended); err != nil { // writes what there is
+		if err := events.Run(ended); err != nil { // flushes the pending lines
 			t.Fatal(err)
 		}
 		lines := strings.Split(strings.TrimSpace(audit.String()), "\n")
@@ -221,7 +233,9 @@ func TestSourceInAuditAndDenialLogs(t *testing.T) {
 	}
 }
 
-// Counters have the prefix of their connection manager. The time that policy takes is measured where somebody wants it, over all filters of policy.
+// TestStatPrefixAndPolicyTiming verifies that counter names include the
+// connection manager's prefix. It also verifies that policy evaluation is timed
+// only if telemetry needs it, and that the time spans all policy filters.
 func TestStatPrefixAndPolicyTiming(t *testing.T) {
 	stats := metrics.NewStats()
 	f, err := rbac.HTTP(rbac.Options{Stats: stats}).NewWithStats("inbound", "n",
@@ -255,7 +269,7 @@ func TestStatPrefixAndPolicyTiming(t *testing.T) {
 	wantCounters(t, stats, map[string]uint64{"http.inbound.rbac.allowed": 3, "http.inbound.rbac.shadow_allowed": 3})
 }
 
-// ofRoute is the metadata of a route.
+// fakeRouteMetadata provides fixed route metadata in the namespace "shop".
 type fakeRouteMetadata struct{ telemetry.Metadata }
 
 func (fakeRouteMetadata) Lookup(source telemetry.MetadataSource, namespace string, _ []string) *structpb.Value {
@@ -267,7 +281,8 @@ func (fakeRouteMetadata) Lookup(source telemetry.MetadataSource, namespace strin
 	})
 }
 
-// Policy may go by what the route says of itself. A request without metadata has none of it.
+// TestPolicyMatchesRouteMetadata verifies that a policy can match the route's
+// metadata, and does not match a request without metadata.
 func TestPolicyMatchesRouteMetadata(t *testing.T) {
 	f := buildHTTPFilter(t, metrics.NewStats(), `{"rules":`+
 		singlePolicyJSON("DENY", "p", matchAnyJSON,
@@ -284,7 +299,9 @@ func TestPolicyMatchesRouteMetadata(t *testing.T) {
 	}
 }
 
-// The shadow rules of a route report under its prefix, or under the filter's if it has none.
+// TestPerRouteShadowStatPrefix verifies that a route's shadow rules write
+// metadata under the route's prefix, or under the filter's prefix if the route
+// has none.
 func TestPerRouteShadowStatPrefix(t *testing.T) {
 	f := buildHTTPFilter(t, metrics.NewStats(), `{"shadow_rules_stat_prefix":"filter_"}`)
 	for prefix, key := range map[string]string{

@@ -8,19 +8,24 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 )
 
-// counters count the decisions of one set, under Envoy's names.
+// decisionCounters counts the decisions of one policy set, using Envoy's stat
+// names.
 type decisionCounters struct {
 	stats        *metrics.Stats
-	prefix       string // up to and with its last dot
-	shadowPrefix string // "shadow_", or "" for what is enforced
+	prefix       string // includes the trailing dot
+	shadowPrefix string // "shadow_", or "" for enforced rules
 
 	allowed, denied *metrics.Counter
 
-	mu        sync.RWMutex
-	perPolicy [2]map[string]*metrics.Counter // denied and allowed, by the policy's name; made when first counted, as in Envoy
+	mu sync.RWMutex
+	// perPolicy holds the denied and the allowed counters, by policy name. As
+	// in Envoy, each counter is created on first use.
+	perPolicy [2]map[string]*metrics.Counter
 }
 
-// newCounters makes the counters of a set. A prefix of its own gets a dot if it has none at its end.
+// newDecisionCounters creates the counters for one policy set. Their names
+// start with base, prefix and shadow. A dot is appended to a non-empty prefix
+// that does not end in one.
 func newDecisionCounters(stats *metrics.Stats, base, prefix, shadow string) *decisionCounters {
 	if prefix != "" && !strings.HasSuffix(prefix, ".") {
 		prefix += "."
@@ -42,7 +47,8 @@ func (c *decisionCounters) countDecision(d *authz.Decision, perPolicy bool) {
 	}
 }
 
-// ofPolicy finds a policy's counter, or makes it.
+// policyCounter returns the counter for the policy and the result of d,
+// creating it if necessary.
 func (c *decisionCounters) policyCounter(d *authz.Decision) *metrics.Counter {
 	by := c.perPolicy[boolToIndex(d.Allowed)]
 	c.mu.RLock()

@@ -13,32 +13,44 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/eventlog"
 )
 
-// Denials gives the reasons of decisions, and has lines written into the proxy's log about what is denied:
+// A DenialLogger explains authorization decisions and writes denials to the
+// proxy's log:
 //
-//	level=INFO msg="request denied" request="POST /cart" host=cart.shop source=spiffe://… policy=none reason="no ALLOW policy matches: …"
+//	level=INFO msg="request denied" request="POST /cart" host=cart.shop source=spiffe://... policy=none reason="no ALLOW policy matched: ..."
 //
-// A client can be denied as often as it likes, so both have bounds: reasons cost at most a few hundredths of a processor, and beyond that say only which policy it
-// was; package eventlog has one line for all denials of a kind, which is the policy, the client and what it asked for. All methods may be called from any goroutine.
+// A client can cause any number of denials, so both tasks are rate limited.
+// Explanations use at most a few percent of one CPU. Beyond that limit, a
+// reason only names the policy. Package eventlog merges the denials with the
+// same policy, client and request into one line.
+//
+// All methods are safe for concurrent use.
 type DenialLogger struct {
 	events *eventlog.Log
 
 	mu           sync.Mutex
-	clauseBudget tokenBucket // what reasons may look at
+	clauseBudget tokenBucket // limits the clauses evaluated for reasons
 }
 
 const (
-	// clausesPerReason is enough for some hundred rules as people write them.
+	// maxClausesPerReason limits the number of policy clauses that are
+	// evaluated to explain one decision. It is enough for a few hundred typical
+	// rules.
 	maxClausesPerReason = 1000
-	// clausesPerSecond times half a microsecond is a twentieth of a processor.
+	// clausesPerSecond limits the rate at which policy clauses are evaluated
+	// for explanations. At half a microsecond per clause, that is 5% of one
+	// CPU.
 	clausesPerSecond = 100_000
-	// reasonCost is what a reason costs beside its clauses: making the sentence takes as long as looking at so many.
+	// reasonBaseCost is the fixed cost of one explanation, measured in clauses.
+	// Formatting the sentence takes as long as evaluating that many clauses.
 	reasonBaseCost = 20
 )
 
-// NewDenials returns what tells about denials, with lines among events. nil: without.
+// NewDenialLogger returns a DenialLogger that writes to events. If events is
+// nil, decisions are still explained but denials are not logged.
 func NewDenialLogger(events *eventlog.Log) *DenialLogger { return &DenialLogger{events: events} }
 
-// why is the reason of a decision in a sentence; "" when there is no time to look for it.
+// explainDecision returns a sentence that explains the decision of set for q.
+// It returns "" if the CPU budget for explanations is exhausted.
 func (d *DenialLogger) explainDecision(set *authz.PolicySet, q *authzQuery, now time.Time) string {
 	d.mu.Lock()
 	clauses := d.clauseBudget.take(now, clausesPerSecond, maxClausesPerReason+reasonBaseCost) - reasonBaseCost
@@ -53,7 +65,8 @@ func (d *DenialLogger) explainDecision(set *authz.PolicySet, q *authzQuery, now 
 	return reasontext.Explain(w)
 }
 
-// line is one denial, with strings of its own.
+// A denialEvent is the log entry for one denial. Its strings are copies, so it
+// can outlive the request.
 type denialEvent struct {
 	message                             string
 	request, host, source, policy, rule string
@@ -61,18 +74,22 @@ type denialEvent struct {
 	destination                         netip.AddrPort
 }
 
-// longestText is where what a client chose is cut.
+// maxLoggedValueLen is the number of bytes to which client-controlled values
+// are truncated in the log.
 const maxLoggedValueLen = 256
 
 func truncateAndClone(s string) string { return strings.Clone(s[:min(len(s), maxLoggedValueLen)]) }
 
-// messages are those of the log: for a connection and for a request, enforced and as a dry run.
+// denialMessages holds the log messages for denials. The first index selects
+// connection or request, and the second selects enforced or dry run.
 var denialMessages = [2][2]string{
 	{"connection denied", "connection would be denied by a dry-run policy"},
 	{"request denied", "request would be denied by a dry-run policy"},
 }
 
-// tell writes down a denial. set gives the reason if it is not known yet.
+// logDenial logs that the request or connection q was denied with the outcome
+// v. If reason is empty and set is non-nil, the reason is computed from set,
+// but only if the event log needs a new line.
 func (d *DenialLogger) logDenial(q *authzQuery, v *PolicyOutcome, reason string, set *authz.PolicySet) {
 	if d.events == nil {
 		return
@@ -80,11 +97,14 @@ func (d *DenialLogger) logDenial(q *authzQuery, v *PolicyOutcome, reason string,
 	message := denialMessages[boolToIndex(q.exchange != nil)][boolToIndex(v.dryRun)]
 	source, ok := q.FilterState(authz.PeerPrincipal)
 	kind := eventlog.Kind{Cause: v.Policy, Location: source, Route: message}
-	if v.policyNameValue == nil { // a service was asked: there is one policy, and many reasons
+	// An external service decided. One CUSTOM policy can have many reasons, so
+	// group by reason too.
+	if v.policyNameValue == nil {
 		kind.ReasonHash = eventlog.HashReason(reason)
 	}
 	if q.exchange == nil {
-		// A connection has no record yet, and its destination selects the chain.
+		// A connection has no record yet, and its destination selects the
+		// chain.
 		kind.Chain = q.request.Destination.String()
 	} else {
 		kind.Chain = q.exchange.Record.FilterChain
@@ -138,13 +158,15 @@ func (l *denialEvent) LogLine() (level slog.Level, message string, attrs []slog.
 	return slog.LevelInfo, l.message, attrs
 }
 
-// limiter is a bucket that fills up at a rate to what comes in two seconds. The zero limiter is full.
+// A tokenBucket is a rate limiter whose capacity is two seconds' worth of
+// tokens. The zero value is a full bucket.
 type tokenBucket struct {
 	tokens     float64
 	lastRefill time.Time
 }
 
-// take takes up to n, as many as there are.
+// take refills the bucket at perSecond tokens per second up to the time now,
+// and then removes up to n tokens. It returns the number of tokens removed.
 func (l *tokenBucket) take(now time.Time, perSecond float64, n int) int {
 	const burst = 2
 	if l.lastRefill.IsZero() {
@@ -162,7 +184,9 @@ func (l *tokenBucket) take(now time.Time, perSecond float64, n int) int {
 
 func (l *tokenBucket) refund(n int) { l.tokens += float64(n) }
 
-// now is when a request began, which saves reading the clock.
+// startTime returns the start time of the request, which avoids reading the
+// clock. For a connection, or if the start time is unset, it returns the
+// current time.
 func (q *authzQuery) startTime() time.Time {
 	if q.exchange == nil || q.exchange.Record.Start.IsZero() {
 		return time.Now()

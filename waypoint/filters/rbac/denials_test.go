@@ -21,7 +21,8 @@ import (
 	networkv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/rbac/v3"
 )
 
-// told is what filters tell of denials: the lines of a log without their times, and the metric.
+// A denialRecorder captures the denials that filters report: the log lines,
+// without timestamps, and the decision metric.
 type denialRecorder struct {
 	rbac.Options
 	events *eventlog.Log
@@ -50,7 +51,8 @@ func newDenialRecorder() *denialRecorder {
 	return l
 }
 
-// lines writes what waits, and returns it.
+// flushLines flushes the pending log events and returns all lines logged so
+// far.
 func (l *denialRecorder) flushLines(t *testing.T) []string {
 	t.Helper()
 	ended, stop := context.WithCancel(context.Background())
@@ -84,7 +86,9 @@ const (
 	denyAdminRule = "ns[shop]-policy[no-admin]-rule[2]"
 )
 
-// Who denied it, and why: in the record, in one line of the log, and in the metric.
+// TestDenialsAreReported verifies that the denying policy and the reason appear
+// in the telemetry record and in one log line, and that the metric counts the
+// decision.
 func TestDenialsAreReported(t *testing.T) {
 	l := newDenialRecorder()
 	allow := MustCompile(t, rbac.HTTP(l.Options), "n", ParseJSON(t, &httpv3.RBAC{},
@@ -142,7 +146,8 @@ func TestDenialsAreReported(t *testing.T) {
 		`policy="none",action="DENY",result="allowed",enforcement="enforced"} 4`)
 }
 
-// A dry run says what it would have done, and the record is about what was done.
+// TestDryRunDenialIsReported verifies that a dry-run denial is logged and
+// counted, but is not written to the telemetry record.
 func TestDryRunDenialIsReported(t *testing.T) {
 	l := newDenialRecorder()
 	f := MustCompile(t, rbac.HTTP(l.Options), "n", ParseJSON(t, &httpv3.RBAC{},
@@ -202,7 +207,8 @@ func TestDeniedConnectionIsReported(t *testing.T) {
 	}
 }
 
-// Somebody who is denied on purpose, again and again, costs the log a line, and that of another policy is not pushed out.
+// TestDenialFloodIsRateLimited verifies that many identical denials produce
+// only one log line, and do not displace the line for another policy.
 func TestDenialFloodIsRateLimited(t *testing.T) {
 	l := newDenialRecorder()
 	f := MustCompile(t, rbac.HTTP(l.Options), "n", ParseJSON(t, &httpv3.RBAC{},
@@ -213,7 +219,7 @@ func TestDenialFloodIsRateLimited(t *testing.T) {
 	const flood = 50_000
 	for range flood {
 		x := New("POST", "/")
-		x.Record.Start = start // all at the same moment
+		x.Record.Start = start // all at the same instant
 		f.Request(x)
 		if x.Record.Authz.Detail != "" {
 			explained++
@@ -252,7 +258,7 @@ func BenchmarkDenied(b *testing.B) {
 	at := time.Now()
 	b.ReportAllocs()
 	for b.Loop() {
-		at = at.Add(time.Millisecond) // so that each is explained
+		at = at.Add(time.Millisecond) // so that every denial is explained
 		x.Record.Start = at
 		f.Request(x)
 		x.Metadata.Reset()

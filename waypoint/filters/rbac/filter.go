@@ -1,31 +1,66 @@
-// Package rbac lets requests and connections pass, or not, by authorization policy.
+// Package rbac implements Envoy's HTTP and network RBAC filters, which allow or
+// deny requests and connections according to authorization policies.
 //
-// What it does: asks authz about each request (HTTP) or connection (network), first the shadow rules, which only report, then
-// the rules. It does no matching of its own. A decision does not allocate.
+// For each request or connection, the filter first evaluates the shadow rules,
+// whose result is only reported, and then the enforced rules. Package authz
+// does all matching. Making a decision does not allocate.
 //
-// Configured by: envoy.extensions.filters.http.rbac.v3.RBAC (all fields) with RBACPerRoute at routes, and
-// envoy.extensions.filters.network.rbac.v3.RBAC (all but enforcement_type CONTINUOUS). rules absent enforces nothing; rules
-// present and empty denies everything (ALLOW) or nothing. A matcher tree takes the place of rules.
+// # Configuration
 //
-// Refuses: whatever authz/rbac cannot honour, naming policy and field. Notes: rules beside a matcher, optional audit loggers that
-// are unknown, and shadow rules of the network filter (logs do not find their result).
+// The HTTP filter is configured by envoy.extensions.filters.http.rbac.v3.RBAC,
+// with RBACPerRoute on routes, and supports all fields. The network filter is
+// configured by envoy.extensions.filters.network.rbac.v3.RBAC, and supports
+// everything except enforcement_type CONTINUOUS.
 //
-// Writes: dynamic metadata envoy.filters.http.rbac (shadow_* and enforced_* keys, with their prefixes) and, for LOG, envoy.common
-// access_log_hint; Record.Policy and Record.Authz; a line in the log, see [Denials]; on a denial 403 "RBAC: access denied" (gRPC: status 7) with details
-// rbac_access_denied_matched_policy[…], or for a connection those as its termination details, without a response flag, and
-// after delay_deny. Counters http.rbac.*, tcp.rbac.*: allowed, denied, shadow_allowed, shadow_denied, and with
-// track_per_rule_stats policy.<name>.* beside them. A prefix of rules stands before them with a dot of its own; that of a route
-// is for metadata alone, as in Envoy. The connection manager's prefix stands between http and rbac, and all have the tags of
-// Istio's bootstrap: envoy_http_rbac{authz_enforce_result="denied"}. The metric of decisions by policy is ours: [metrics.Decisions]. For decisions that audit_logging_options asks for, a line of JSON to Options.Audit.
+// If rules is absent, nothing is enforced. If rules is present but empty, an
+// ALLOW action denies everything and other actions deny nothing. A matcher tree
+// takes precedence over rules.
+//
+// The filters fail closed on any configuration that package authz/rbac does not
+// support, with an error that names the policy and the field. The following are
+// reported but do not fail closed: rules that are set together with a matcher,
+// unknown optional audit loggers, and shadow rules of the network filter, whose
+// result is not available to access logs.
+//
+// # Output
+//
+// A denied request gets status 403 with the body "RBAC: access denied" (status
+// 7 for gRPC) and the response code details
+// rbac_access_denied_matched_policy[...]. A denied connection is closed after
+// delay_deny, with the same string as its termination details and without a
+// response flag.
+//
+// The filters also produce:
+//   - Dynamic metadata in envoy.filters.http.rbac, with the shadow_* and
+//     enforced_* keys and their configured prefixes. A LOG action sets
+//     access_log_hint in envoy.common.
+//   - The Policy and Authz fields of the telemetry record.
+//   - A line in the proxy's log for denials. See [DenialLogger].
+//   - The counters allowed, denied, shadow_allowed and shadow_denied under
+//     http.rbac and tcp.rbac. With track_per_rule_stats, there are also
+//     policy.<name>.* counters.
+//   - A metric of decisions by policy, which Envoy does not have. See
+//     [metrics.Decisions].
+//   - One line of JSON to [Options.AuditWriter] for each decision that
+//     audit_logging_options selects.
+//
+// The stat prefix of the rules precedes the counter name, separated by a dot.
+// As in Envoy, a route's prefix applies only to metadata. The connection
+// manager's prefix goes between "http" and "rbac". All counters have the tags
+// of Istio's bootstrap, as in envoy_http_rbac{authz_enforce_result="denied"}.
 //
 // # Attributes
 //
-// The peer's principal is filter state io.istio.peer_principal, the request's own before the connection's. The source address,
-// direct_remote_ip included, is that of the HBONE connection: Envoy compares its internal connection, which has none, so that
-// there a DENY by ipBlocks denies nobody. remote_ip is the client's address as the record has it, which the connection manager may have
-// taken from x-forwarded-for; rules that deny also see the connection's.
+// The peer's principal is the filter state io.istio.peer_principal. The
+// request's value takes precedence over the connection's.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// The source address, including direct_remote_ip, is that of the HBONE
+// connection. Envoy uses its internal connection, which has no address, so a
+// DENY policy with ipBlocks never matches in Envoy.
+//
+// remote_ip is the client address in the telemetry record, which the connection
+// manager may have taken from x-forwarded-for. Rules that deny are also matched
+// against the connection's address.
 package rbac
 
 import (
@@ -46,15 +81,18 @@ import (
 	httpv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3"
 )
 
-// Options are what the filters need of the rest of the program.
+// Options holds the dependencies of the RBAC filters.
 type Options struct {
-	// Stats takes the counters.
+	// Stats is the registry for the filters' Envoy-compatible counters.
 	Stats *metrics.Stats
-	// Audit takes the lines of the logger StdoutAuditLog, each in one Write, and must not block. Default: standard output.
+	// AuditWriter receives the lines of the StdoutAuditLog logger, one per call
+	// to Write. It must not block. The default is standard output.
 	AuditWriter io.Writer
-	// Decisions takes the metric of decisions by policy. nil: nobody is told.
+	// Decisions collects the metric of decisions by policy. If it is nil, that
+	// metric is not exported.
 	Decisions *metrics.Decisions
-	// Denials gives reasons and writes the log of denials. nil: one of the filter's own, which writes nothing.
+	// Denials explains decisions and logs denials. If it is nil, decisions are
+	// explained but denials are not logged.
 	Denials *DenialLogger
 }
 
@@ -71,7 +109,7 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// HTTP returns the compiler of the HTTP filter.
+// HTTP returns the compiler for the HTTP RBAC filter.
 func HTTP(o Options) filter.Compiler[filter.HTTP] {
 	o = o.withDefaults()
 	out := filter.NewStatsCompiler(func(base string, name filter.Named, c *httpv3.RBAC) (filter.HTTP, error) {
@@ -96,7 +134,8 @@ func newRouteConfig(c *httpv3.RBACPerRoute, o Options) (any, error) {
 	return &routeConfig{newPolicySets(compiled, o.Decisions)}, nil
 }
 
-// policies are the two sets of one configuration, with what they may decide.
+// policySets holds the enforced and the shadow policy set of one RBAC
+// configuration, together with their precomputed outcomes.
 type policySets struct {
 	*rules.Filter
 	enforcedOutcomes, shadowOutcomes *outcomeTable
@@ -105,15 +144,18 @@ type policySets struct {
 func newPolicySets(f *rules.Filter, d *metrics.Decisions) policySets {
 	dryRuns := d
 	if f.ShadowRulesStatPrefix == extAuthzStatPrefix {
-		dryRuns = metrics.NewDecisions(time.Now) // that nobody reads
+		// These rules are not a dry run, so count them in a metric that is not
+		// exported.
+		dryRuns = metrics.NewDecisions(time.Now)
 	}
 	return policySets{f, newOutcomeTable(f.Enforced, false, d), newOutcomeTable(f.Shadow, true, dryRuns)}
 }
 
-// Notes are those of the configuration.
+// Notes returns the warnings from compiling the RBAC configuration.
 func (p policySets) Notes() []string { return p.Filter.Notes }
 
-// Policies implements [filter.Enforcer], dry runs included.
+// Policies implements [filter.PolicyEnforcer]. It returns the names of all
+// policies, including dry-run policies.
 func (p policySets) Policies() (names []string) {
 	for _, set := range []*outcomeTable{p.enforcedOutcomes, p.shadowOutcomes} {
 		if set == nil {
@@ -128,14 +170,16 @@ func (p policySets) Policies() (names []string) {
 	return names
 }
 
-// results are the two metadata values: denied, allowed.
+// resultValues holds the metadata values for a denied and for an allowed
+// request, in that order.
 var resultValues = [2]*structpb.Value{
 	structpb.NewStringValue(rules.Result(authz.Decision{})),
 	structpb.NewStringValue(rules.Result(authz.Decision{Allowed: true})),
 }
 
-// report writes a decision as metadata. The policy is left as an earlier filter wrote it when none matched, as in Envoy: several
-// filters may share the key.
+// setDecisionMetadata writes the policy and the result of d to the dynamic
+// metadata m. Several filters may share the keys. As in Envoy, the policy that
+// an earlier filter wrote is therefore left unchanged if no policy matched.
 func setDecisionMetadata(m *filter.Metadata, namespace string, keys rules.Keys, d *authz.Decision, v *PolicyOutcome) {
 	if d.Policy != "" {
 		m.Set(namespace, keys.Policy, v.policyNameValue)
@@ -150,7 +194,8 @@ func boolToIndex(b bool) int {
 	return 0
 }
 
-// judge is what the filters for requests and for connections have in common: they count decisions, and tell of them.
+// filterBase is the part that the HTTP and the network filter share. It counts,
+// logs and audits decisions.
 type filterBase struct {
 	policySets
 	filter.Named
@@ -159,7 +204,8 @@ type filterBase struct {
 	denials                          *DenialLogger
 }
 
-// newJudge makes one whose counters' names begin with base.
+// newFilterBase returns a filterBase for the compiled rules f. The names of its
+// counters start with base.
 func newFilterBase(base string, name filter.Named, f *rules.Filter, o Options) filterBase {
 	base += "rbac."
 	return filterBase{
@@ -169,9 +215,10 @@ func newFilterBase(base string, name filter.Named, f *rules.Filter, o Options) f
 	}
 }
 
-// dryRun evaluates the shadow rules of p and writes the result to the metadata m.
-// The metadata and Envoy's counters show the shadow rules on their own. The log
-// and the decision metric show only denials that enforcing them would cause.
+// evaluateShadowRules evaluates the shadow rules of p and writes the result to
+// the metadata m. The metadata and Envoy's counters show the result of the
+// shadow rules in isolation. The log and the decision metric show only the
+// denials that enforcing the rules would cause.
 func (j *filterBase) evaluateShadowRules(
 	q *authzQuery, p *policySets, m *filter.Metadata, namespace string, keys rules.Keys,
 ) {
@@ -190,9 +237,9 @@ func (j *filterBase) evaluateShadowRules(
 	}
 }
 
-// enforcedAllowMatches reports whether an enforced ALLOW policy allows a request
-// that no dry-run ALLOW policy matches. ALLOW policies add up, so such a request
-// would still be allowed.
+// enforcedAllowMatches reports whether an enforced ALLOW policy allows a
+// request that no dry-run ALLOW policy matches. ALLOW policies are additive, so
+// such a request would still be allowed if the dry-run policies were enforced.
 func (p *policySets) enforcedAllowMatches(q *authzQuery, shadow *authz.Decision) bool {
 	if shadow.Action != authz.Allow || p.Enforced == nil {
 		return false
@@ -201,7 +248,9 @@ func (p *policySets) enforcedAllowMatches(q *authzQuery, shadow *authz.Decision)
 	return d.Action == authz.Allow && d.Allowed
 }
 
-// note counts what the rules of p have decided, and writes it into the record, with the reason if that is wanted.
+// recordDecision counts and audits the decision d of the enforced rules of p,
+// and writes its outcome v to record. It adds an explanation for a denial, and
+// also for a matched policy if wanted includes reasons.
 func (j *filterBase) recordDecision(
 	q *authzQuery, p *policySets, d *authz.Decision, v *PolicyOutcome, record *telemetry.Authz,
 	wanted telemetry.Details,
@@ -218,16 +267,19 @@ func (j *filterBase) recordDecision(
 	}
 }
 
-// httpFilter is the filter's place in a chain.
+// httpFilter is the HTTP RBAC filter.
 type httpFilter struct{ filterBase }
 
-// route is what a route has in the filter's place.
+// A routeConfig is a compiled RBACPerRoute. It replaces the filter's policies
+// for the requests of one route.
 type routeConfig struct{ policySets }
 
-// logHints are the values of access_log_hint: no, yes.
+// logHintValues holds the false and true values of the access_log_hint
+// metadata, in that order.
 var logHintValues = [2]*structpb.Value{structpb.NewBoolValue(false), structpb.NewBoolValue(true)}
 
-// Request decides.
+// Request evaluates the policies for the request, and sends a 403 local reply
+// if they deny it. It also records the evaluation time if telemetry needs it.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	r := x.Record
 	if r.Wanted&telemetry.WantPolicyTime == 0 {

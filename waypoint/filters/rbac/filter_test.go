@@ -23,7 +23,8 @@ import (
 	networkv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/rbac/v3"
 )
 
-// one is the JSON of rules with one policy: an RBAC action, permissions and principals.
+// singlePolicyJSON returns the JSON of RBAC rules with the given action and one
+// policy, which has the given name, permission and principal.
 func singlePolicyJSON(action, name, permission, principal string) string {
 	return fmt.Sprintf(`{"action":%q,"policies":{%q:{"permissions":[%s],"principals":[%s]}}}`, action, name,
 		permission, principal)
@@ -106,7 +107,8 @@ func TestDenyNamesThePolicy(t *testing.T) {
 	}
 }
 
-// Where routes do not look at path parameters, policy does not either: /admin;x is served as /admin.
+// TestPathParameters verifies that policies ignore path parameters if routes
+// do, because /admin;x is then served as /admin.
 func TestPathParameters(t *testing.T) {
 	f := buildHTTPFilter(t, metrics.NewStats(),
 		`{"rules":`+singlePolicyJSON("DENY", "no admin", `{"url_path":{"path":{"exact":"/admin"}}}`, matchAnyJSON)+`}`)
@@ -123,7 +125,9 @@ func TestPathParameters(t *testing.T) {
 	}
 }
 
-// A policy sees that a request asks for another protocol, which the front end has taken off the headers.
+// TestPolicySeesUpgradeHeaders verifies that policies can match the upgrade and
+// connection headers, although the HTTP codec stores them separately from the
+// other headers. Policies must not see :protocol.
 func TestPolicySeesUpgradeHeaders(t *testing.T) {
 	protocol := buildHTTPFilter(t, metrics.NewStats(), `{"rules":`+
 		singlePolicyJSON("ALLOW", "p", `{"header":{"name":":protocol","present_match":true}}`, matchAnyJSON)+`}`)
@@ -150,7 +154,8 @@ func TestPolicySeesUpgradeHeaders(t *testing.T) {
 	}
 }
 
-// Rules that are absent enforce nothing; rules that are there and empty deny everything.
+// TestAbsentAndEmptyRules verifies that absent rules enforce nothing, and that
+// empty rules deny everything.
 func TestAbsentAndEmptyRules(t *testing.T) {
 	if buildHTTPFilter(t, metrics.NewStats(),
 		`{"shadow_rules_stat_prefix":"istio_dry_run_allow_"}`).Request(New("GET", "/")) != filter.Continue {
@@ -178,7 +183,8 @@ func TestShadowRulesReportOnly(t *testing.T) {
 	if x.Record.Policy != "" {
 		t.Errorf("a shadow policy decided: %q", x.Record.Policy)
 	}
-	// A second filter of the chain whose rules do not match leaves the first one's policy.
+	// A second filter whose rules do not match keeps the first filter's policy
+	// in the metadata.
 	g := buildHTTPFilter(t, stats, `{"shadow_rules_stat_prefix":"istio_ext_authz_","shadow_rules":`+
 		singlePolicyJSON("DENY", "other", methodPermissionJSON("PUT"), matchAnyJSON)+`}`)
 	g.Request(x)
@@ -205,8 +211,9 @@ func TestLogActionOnlySetsHint(t *testing.T) {
 	}
 }
 
-// TestAttributes has a rule for each attribute, and an exchange that it matches; without mismatch it must not match the
-// unchanged exchange.
+// TestAttributes verifies a rule for each attribute. The rule must match a
+// request modified by change, and must not match one modified by mismatch. A
+// nil function leaves the request unmodified.
 func TestAttributes(t *testing.T) {
 	jwt, err := structpb.NewStruct(map[string]any{"payload": map[string]any{"iss": "me"}})
 	if err != nil {
@@ -281,7 +288,8 @@ func TestAttributes(t *testing.T) {
 		"authenticated": {
 			principal: `{"authenticated":{"principal_name":{"exact":"spiffe://td/ns/a/sa/b"}}}`,
 			change:    func(x *filter.Exchange) { x.Conn.TLS, x.Conn.PeerURISAN = true, "spiffe://td/ns/a/sa/b" },
-			mismatch:  func(x *filter.Exchange) { x.Conn.PeerURISAN = "spiffe://td/ns/a/sa/b" }, // known, but not of this connection's TLS
+			// Set, but the connection has no TLS.
+			mismatch: func(x *filter.Exchange) { x.Conn.PeerURISAN = "spiffe://td/ns/a/sa/b" },
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -347,7 +355,8 @@ func TestPerRoute(t *testing.T) {
 	}
 }
 
-// What cannot be honoured is an error, so that the chain is refused.
+// TestUnsupportedConfigIsRejected verifies that unsupported configuration fails
+// to compile, so that the filter chain fails closed.
 func TestUnsupportedConfigIsRejected(t *testing.T) {
 	for _, config := range []string{
 		`{"matcher":{"on_no_match":{"keep_matching":true,"matcher":{}}}}`,
@@ -395,7 +404,8 @@ func TestNetworkFilter(t *testing.T) {
 
 const matcherActionFormat = `{"action":{"name":"a","typed_config":{"@type":"type.googleapis.com/envoy.config.rbac.v3.Action","name":%q,"action":%q}}}`
 
-// byHeader is a tree with an action for each value of header x.
+// headerMatcherTreeJSON returns the JSON of a matcher tree that maps each value
+// of the header "x" to an action.
 func headerMatcherTreeJSON(action map[string]string) string {
 	var entries []string
 	for value, on := range action {
@@ -405,7 +415,8 @@ func headerMatcherTreeJSON(action map[string]string) string {
 		"header_name":"x"}},"exact_match_map":{"map":{` + strings.Join(entries, ",") + `}}}}`
 }
 
-// What a real Envoy 1.40 answers and writes for the same tree.
+// TestMatcherTree verifies that a matcher tree produces the same responses and
+// metadata as a real Envoy 1.40.
 func TestMatcherTree(t *testing.T) {
 	tree := headerMatcherTreeJSON(map[string]string{
 		"1": fmt.Sprintf(matcherActionFormat, "log it", "LOG"),
@@ -446,7 +457,8 @@ func TestMatcherTree(t *testing.T) {
 	}
 }
 
-// Counters per policy have Envoy's names, and only those that were counted are there.
+// TestPerRuleStats verifies that per-policy counters have Envoy's names and
+// exist only after they have been incremented.
 func TestPerRuleStats(t *testing.T) {
 	stats := metrics.NewStats()
 	f := buildHTTPFilter(t, stats, `{"track_per_rule_stats":true,"rules_stat_prefix":"r_","rules":`+
@@ -463,7 +475,7 @@ func TestPerRuleStats(t *testing.T) {
 	if _, ok := stats.Lookup("http.rbac.r_.policy.ns[a]-policy[b c.d]-rule[0].denied"); ok {
 		t.Error("what never happened is counted")
 	}
-	// A route may turn it off, or on.
+	// A route can turn per-policy counters on or off.
 	x := New("GET", "/")
 	r, err := rbac.HTTP(rbac.Options{Stats: stats}).NewRoute(ParseJSON(t, &httpv3.RBACPerRoute{},
 		`{"rbac":{"rules":`+singlePolicyJSON("ALLOW", "route", methodPermissionJSON("GET"), matchAnyJSON)+`}}`))
@@ -527,7 +539,8 @@ func TestDelayDeny(t *testing.T) {
 	}
 }
 
-// TestIstiod runs the filters that a real istiod sent for: "only GET is allowed" at a Service with HTTP and TCP ports.
+// TestRecordedIstiodConfig runs the filters that a real istiod sent for a
+// GET-only policy on a Service with HTTP and TCP ports.
 func TestRecordedIstiodConfig(t *testing.T) {
 	text, err := os.ReadFile("testdata/istiod.json")
 	if err != nil {

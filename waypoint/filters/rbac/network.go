@@ -14,11 +14,11 @@ import (
 	networkv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/rbac/v3"
 )
 
-// Network returns the compiler of the network filter.
+// Network returns the compiler for the network RBAC filter.
 //
 // The filter decides before the upstream connection is opened. Envoy decides at
-// the client's first byte, by which time a server that speaks first has already
-// sent its greeting.
+// the client's first byte, by which time the server of a server-first protocol
+// has already sent its greeting.
 func Network(o Options) filter.Compiler[filter.Network] {
 	o = o.withDefaults()
 	return filter.Compiler[filter.Network]{
@@ -54,11 +54,14 @@ func (f *networkFilter) Notes() []string {
 	return notes
 }
 
-// takenAsTCP tells whoever has a policy about methods why it denies all connections: istiod leaves such rules out of what allows, and makes rules that deny
-// without them.
+// tcpPortHint is appended to the logged reason for a denied connection. It
+// explains why a policy with HTTP conditions can deny all connections to a TCP
+// port. istiod drops such rules from ALLOW policies, and keeps them without
+// their HTTP conditions in DENY policies.
 const tcpPortHint = "; the port is treated as TCP, so policies cannot match methods, paths or headers"
 
-// Connect decides.
+// Connect evaluates the policies for the connection c. It returns nil if the
+// connection is allowed.
 func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
 	if f.Enforced == nil && f.Shadow == nil {
 		return nil

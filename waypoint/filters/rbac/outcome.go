@@ -11,40 +11,50 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 )
 
-// verdicts are what a set may decide, each with what is told of it, so that a decision itself makes nothing. They are read only.
+// An outcomeTable holds a precomputed [PolicyOutcome] for every decision that a
+// policy set can make, so that making a decision does not allocate. It is
+// read-only after construction.
 type outcomeTable struct {
 	set   *authz.PolicySet
 	byKey map[outcomeKey]*PolicyOutcome
 }
 
-// verdictKey finds the verdict of a decision. The decision of no match has no policy.
+// An outcomeKey identifies a decision in an outcomeTable. Its policy is empty
+// if no policy matched.
 type outcomeKey struct {
 	policy  string
 	action  authz.Action
 	allowed bool
 }
 
-// Verdict is what a policy may decide, with what is told of it: a series of the metric of decisions, and lines in the log.
+// A PolicyOutcome is one possible decision of a policy, together with the data
+// needed to report it in the decision metric and in the log.
 type PolicyOutcome struct {
 	telemetry.Verdict
-	dryRun          bool
-	policyNameValue *structpb.Value // of the policy in the configuration, for metadata
+	dryRun bool
+	// policyNameValue is the policy's name in the RBAC configuration, for use
+	// in metadata. It is nil for a CUSTOM policy.
+	policyNameValue *structpb.Value
 	counter         *metrics.Counter
 }
 
-// newVerdicts makes the verdicts of a set, and their series in the metrics, which are there as long as the result is.
+// newOutcomeTable returns the outcomes of set, or nil if set is nil. It
+// registers a series in counts for each outcome. The series are released when
+// the table is garbage collected.
 func newOutcomeTable(set *authz.PolicySet, dryRun bool, counts *metrics.Decisions) *outcomeTable {
 	if set == nil {
 		return nil
 	}
 	vs := &outcomeTable{set: set, byKey: map[outcomeKey]*PolicyOutcome{}}
-	names := map[authz.Source]string{} // one for all rules of a policy: large sets have thousands
+	// All rules of a policy share one name string, because large sets have
+	// thousands of rules.
+	names := map[authz.Source]string{}
 	var all []*PolicyOutcome
 	var labels []metrics.DecisionLabels
 	for d := range set.Decisions() {
 		k := outcomeKey{d.Policy, d.Action, d.Allowed}
 		if vs.byKey[k] != nil {
-			continue // a tree may have a name several times
+			continue // a matcher tree may repeat a name
 		}
 		v := &PolicyOutcome{
 			Verdict: describeDecision(d, names), dryRun: dryRun, policyNameValue: structpb.NewStringValue(d.Policy),
@@ -79,12 +89,14 @@ func describeDecision(d authz.Decision, names map[authz.Source]string) telemetry
 	return v
 }
 
-// of finds the verdict of a decision of the set.
+// lookup returns the outcome for d, which must be a decision of the table's
+// policy set.
 func (vs *outcomeTable) lookup(d *authz.Decision) *PolicyOutcome {
 	return vs.byKey[outcomeKey{d.Policy, d.Action, d.Allowed}]
 }
 
-// decide asks the set, and counts.
+// decideAndCount evaluates the policy set for q and counts the result in the
+// decision metric. It returns the decision and its outcome.
 func (vs *outcomeTable) decideAndCount(q *authzQuery) (authz.Decision, *PolicyOutcome) {
 	d := decideWithSNIVariants(vs.set, &q.request)
 	v := vs.lookup(&d)
@@ -92,8 +104,11 @@ func (vs *outcomeTable) decideAndCount(q *authzQuery) (authz.Decision, *PolicyOu
 	return d, v
 }
 
-// settles tells whether a verdict stands for all of a request's: a denial always; otherwise the policy that let it pass rather than
-// none that kept it from passing. Those that only log decide nothing.
+// shouldReplace reports whether v should replace current as the recorded
+// outcome of a request that passes through several RBAC filters. A denial is
+// always recorded. Otherwise, a policy that allowed the request takes
+// precedence over an outcome in which no policy matched. Outcomes of LOG rules
+// are not recorded, because they decide nothing.
 func (v *PolicyOutcome) shouldReplace(current *telemetry.Authz, action authz.Action) bool {
 	return !v.Allowed || action != authz.Log && (current.Verdict == nil || v.Policy != telemetry.NoPolicy)
 }

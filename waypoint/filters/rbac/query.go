@@ -11,7 +11,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// query is an exchange, or a connection, as authz sees it. Queries are reused, so that a decision does not allocate.
+// An authzQuery presents an HTTP request or a connection to package authz.
+// Queries are pooled, so that making a decision does not allocate.
 type authzQuery struct {
 	request   authz.Request
 	exchange  *filter.Exchange // nil for a connection
@@ -19,22 +20,26 @@ type authzQuery struct {
 	peer      authz.Peer
 	uriSANBuf [1]string
 
-	// These record which attributes a decision depended on. See Reevaluate.
+	// These fields record which attributes a decision depended on. See
+	// [filterBase.Reevaluate].
 	readFilterOutput bool // headers, dynamic metadata or custom filter state
 	readRoute        bool // the route's metadata
 }
 
 var queryPool = sync.Pool{New: func() any { return &authzQuery{} }}
 
-// ofRequest makes the query of a request; it is to be released.
+// newRequestQuery returns a pooled query for the request x. The caller must
+// release it.
 func newRequestQuery(x *filter.Exchange) *authzQuery {
 	q := newConnQuery(x.Conn)
 	q.exchange = x
 	h, r := x.Request, &q.request
 	r.HTTP = true
 	r.Method, r.Scheme, r.Authority, r.Path = h.Method, h.Scheme, h.Authority, h.Path
-	r.PathNormalized, r.IgnorePathParameters = true, x.IgnorePathParameters // the listener has done it
-	if x.Record.DownstreamDirectRemote.IsValid() {                          // a header names the client
+	// The listener has normalized the path.
+	r.PathNormalized, r.IgnorePathParameters = true, x.IgnorePathParameters
+	// The client address is from a header.
+	if x.Record.DownstreamDirectRemote.IsValid() {
 		r.RemoteIP, r.AlsoRemoteIP = x.Record.DownstreamRemote.Addr(), r.RemoteIP
 	} else {
 		r.AlsoRemoteIP = x.Claimed
@@ -43,7 +48,8 @@ func newRequestQuery(x *filter.Exchange) *authzQuery {
 	return q
 }
 
-// ofConn makes the query of a connection; it is to be released.
+// newConnQuery returns a pooled query for the connection c. The caller must
+// release it.
 func newConnQuery(c *filter.Conn) *authzQuery {
 	q := queryPool.Get().(*authzQuery)
 	q.conn = c
@@ -68,8 +74,8 @@ func newConnQuery(c *filter.Conn) *authzQuery {
 	return q
 }
 
-// Allows reports whether chain allows the request. It counts and logs nothing, so
-// other filters can use a policy as a match condition.
+// Allows reports whether chain allows the request. It counts and logs nothing,
+// so other filters can use a policy as a match condition.
 func Allows(chain authz.Chain, x *filter.Exchange) bool {
 	q := newRequestQuery(x)
 	defer q.release()
@@ -81,8 +87,9 @@ func (q *authzQuery) release() {
 	queryPool.Put(q)
 }
 
-// Header implements authz.Headers. Pseudo-headers are the request's own, save :protocol, which a policy of Envoy never sees: an
-// HTTP/2 request with it has become one with upgrade.
+// Header implements [authz.Headers]. It returns the request's headers and
+// pseudo-headers, except :protocol. Envoy's policies never see :protocol,
+// because Envoy converts such an HTTP/2 request to an upgrade request first.
 func (q *authzQuery) Header(name string, i int) (string, bool) {
 	if name == ":protocol" {
 		return "", false
@@ -91,7 +98,7 @@ func (q *authzQuery) Header(name string, i int) (string, bool) {
 	return q.exchange.Request.Nth(name, i)
 }
 
-// FilterState implements authz.FilterState.
+// FilterState implements [authz.FilterState].
 func (q *authzQuery) FilterState(key string) (string, bool) {
 	if key != filter.PeerPrincipalKey {
 		q.readFilterOutput = true
@@ -102,7 +109,7 @@ func (q *authzQuery) FilterState(key string) (string, bool) {
 	return q.conn.State.Get(key)
 }
 
-// Metadata implements authz.Metadata.
+// Metadata implements [authz.Metadata].
 func (q *authzQuery) Metadata(source authz.MetadataSource, namespace string) *structpb.Struct {
 	if source == authz.DynamicMetadata {
 		q.readFilterOutput = true

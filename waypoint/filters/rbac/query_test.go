@@ -9,12 +9,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 )
 
-// What a policy may ask about, it is told: a request that has everything fills every field of the query. A field that is new in authz.Request has to be
-// filled here, or named with the reason why a waypoint never has it.
+// TestQueryFillsAllRequestFields verifies that a request with all attributes
+// fills every field of authz.Request, so that policies can match on each one. A
+// new field must be filled too, or be listed here with the reason that a
+// waypoint never sets it.
 func TestQueryFillsAllRequestFields(t *testing.T) {
 	never := []string{
-		"PeerUnknown", // tunnels take mutual TLS
-		"OtherPaths",  // the endpoint gets the path that policy has seen
+		"PeerUnknown", // tunnels always use mutual TLS
+		"OtherPaths",  // the endpoint gets the path that was checked
 	}
 	x := filtertest.New("GET", "/a")
 	x.Conn.TLS, x.Conn.PeerURISAN, x.Conn.RequestedServerName = true, filtertest.Principal, "shop.example"

@@ -15,7 +15,8 @@ import (
 	httpv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3"
 )
 
-// denyingGet is a policy that denies GET, and requests with one of so many headers.
+// newDenyGetPolicySet returns a policy set that denies GET requests, and
+// requests with any of the given number of test headers.
 func newDenyGetPolicySet(t *testing.T, headers int) *authz.PolicySet {
 	t.Helper()
 	permissions := []string{`{"header":{"name":":method","string_match":{"exact":"GET"}}}`}
@@ -31,7 +32,9 @@ func newDenyGetPolicySet(t *testing.T, headers int) *authz.PolicySet {
 	return f.Enforced
 }
 
-// A reason looks at a thousand clauses at most, and at no more than there is time for. With fewer than it needs, it only names the policy.
+// TestReasonClauseLimits verifies that an explanation evaluates at most 1,000
+// clauses, and no more than the remaining budget. If that is not enough, the
+// reason only names the policy.
 func TestReasonClauseLimits(t *testing.T) {
 	const (
 		named     = "DENY policy p matched (the rule is too large to explain in the log)"
@@ -59,7 +62,8 @@ func TestReasonClauseLimits(t *testing.T) {
 	}
 }
 
-// A reason costs its sentence and the clauses that it has looked at.
+// TestReasonBudgetCost verifies that an explanation is charged reasonBaseCost
+// plus the clauses that it evaluated.
 func TestReasonBudgetCost(t *testing.T) {
 	at, set := time.Unix(1, 0), newDenyGetPolicySet(t, 10)
 	q := newRequestQuery(filtertest.New("GET", "/"))
@@ -72,7 +76,9 @@ func TestReasonBudgetCost(t *testing.T) {
 	}
 }
 
-// The bucket is full at first, and fills up with what comes in two seconds. Requests may come to it in another order than they began.
+// TestTokenBucket verifies that the bucket starts full and holds two seconds'
+// worth of tokens. It must also handle requests that reach it in a different
+// order than they started.
 func TestTokenBucket(t *testing.T) {
 	var l tokenBucket
 	for _, step := range []struct {
@@ -83,8 +89,8 @@ func TestTokenBucket(t *testing.T) {
 		{0, 150, 50},
 		{0, 1, 0},
 		{500 * time.Millisecond, 20, 20},
-		{250 * time.Millisecond, 10, 10}, // an earlier time takes nothing away
-		{time.Second, 1000, 70},          // and does not count twice
+		{250 * time.Millisecond, 10, 10}, // an earlier time removes no tokens
+		{time.Second, 1000, 70},          // the interval is not credited twice
 		{time.Hour, 1000, 200},
 	} {
 		if got := l.take(time.Unix(1, 0).Add(step.at), 100, step.requested); got != step.want {
@@ -93,7 +99,8 @@ func TestTokenBucket(t *testing.T) {
 	}
 }
 
-// The time of a denial is when its request began. The clock is read only where that is not known.
+// TestDenialUsesRequestStartTime verifies that the time of a denial is the
+// start time of its request. The clock is read only if the start time is unset.
 func TestDenialUsesRequestStartTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		x := filtertest.New("GET", "/")

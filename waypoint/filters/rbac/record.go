@@ -8,12 +8,18 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// markPrefix is what istiod has before the results of the shadow rules of action CUSTOM. These are no dry run: they mark the requests
-// about which ext_authz asks, and that filter tells what came of it.
+// extAuthzStatPrefix is the stat prefix that istiod uses for the shadow rules
+// of CUSTOM policies. These rules are not a dry run. They mark the requests
+// that the ext_authz filter checks, and that filter reports the result.
 const extAuthzStatPrefix = "istio_ext_authz_"
 
-// NewVerdict makes a verdict by somebody else's word: of a policy of action CUSTOM, whose service was asked. It is counted as decisions of policies
-// are. One of a dry run is only told, and decides nothing. Make it once for each policy and outcome. decisions may be nil.
+// NewCustomOutcome returns the outcome of a CUSTOM policy, for which an
+// external service makes the decision. It is counted in decisions like the
+// outcome of any other policy. decisions may be nil. If dryRun is true, the
+// outcome is only reported and has no effect on the request.
+//
+// Call NewCustomOutcome once for each policy and result, and reuse the returned
+// value.
 func NewCustomOutcome(base telemetry.Verdict, dryRun bool, decisions *metrics.Decisions) *PolicyOutcome {
 	v := &PolicyOutcome{Verdict: base, dryRun: dryRun, counter: &metrics.Counter{}}
 	if decisions == nil {
@@ -27,8 +33,9 @@ func NewCustomOutcome(base telemetry.Verdict, dryRun bool, decisions *metrics.De
 	return v
 }
 
-// Tell writes down a verdict about a request: in its record, in the metric of decisions and, if it was denied, in the log. The record is
-// about what was done: a dry run is not in it.
+// RecordRequest counts the outcome v for the request x, writes it to the
+// request's telemetry record, and logs it if it is a denial. The record
+// describes only enforced decisions, so a dry-run outcome is not written to it.
 func (d *DenialLogger) RecordRequest(x *filter.Exchange, v *PolicyOutcome, reason string) {
 	if v.record(&x.Record.Authz, reason); !v.Allowed {
 		q := newRequestQuery(x)
@@ -37,7 +44,7 @@ func (d *DenialLogger) RecordRequest(x *filter.Exchange, v *PolicyOutcome, reaso
 	}
 }
 
-// TellConn is Tell for a connection.
+// RecordConn is like [DenialLogger.RecordRequest], but for a connection.
 func (d *DenialLogger) RecordConn(c *filter.Conn, v *PolicyOutcome, reason string) {
 	if v.record(&c.Authz, reason); !v.Allowed {
 		q := newConnQuery(c)
@@ -46,7 +53,8 @@ func (d *DenialLogger) RecordConn(c *filter.Conn, v *PolicyOutcome, reason strin
 	}
 }
 
-// record counts a verdict, and writes it down unless it is of a dry run.
+// record counts v in the decision metric. Unless v is a dry run, it also stores
+// v and reason in to.
 func (v *PolicyOutcome) record(to *telemetry.Authz, reason string) {
 	v.counter.Inc()
 	if !v.dryRun {

@@ -19,7 +19,8 @@ import (
 	networkv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/rbac/v3"
 )
 
-// series are all those of the metric of decisions, with their counts.
+// formatDecisionSeries returns all series of the decision metric d, with their
+// counts, as one string.
 func formatDecisionSeries(d *metrics.Decisions) string {
 	var all []string
 	for l, n := range d.All {
@@ -28,13 +29,15 @@ func formatDecisionSeries(d *metrics.Decisions) string {
 	return strings.Join(all, "; ")
 }
 
-// What a service has said for a policy of action CUSTOM is counted, and logged if it denies. The record has it unless it is a dry run.
+// TestCustomOutcomeIsRecorded verifies that an external service's decision for
+// a CUSTOM policy is counted, and is logged if it is a denial. It is written to
+// the telemetry record unless it is a dry run.
 func TestCustomOutcomeIsRecorded(t *testing.T) {
 	for _, c := range []struct {
 		allowed, dryRun bool
 		reason          string
 		record, series  string
-		message, logged string // "": there is no line
+		message, logged string // empty if nothing is logged
 	}{
 		{true, false, "it says yes", "shop/opa||CUSTOM|allowed|it says yes", "allowed enforced", "", ""},
 		{true, true, "it says yes", "", "allowed dry_run", "", ""},
@@ -89,7 +92,8 @@ func TestCustomOutcomeWithoutMetric(t *testing.T) {
 	}
 }
 
-// Denials have a line of their own if they differ in rule, method or path, or in the reason that a service gave.
+// TestDenialLogGrouping verifies that denials get separate log lines if they
+// differ in rule, method, path or the external service's reason.
 func TestDenialLogGrouping(t *testing.T) {
 	type denial struct{ rule, method, path, reason string }
 	first := denial{"0", "GET", "/a", "it says no"}
@@ -113,7 +117,9 @@ func TestDenialLogGrouping(t *testing.T) {
 	}
 }
 
-// Shadow rules are logged only where they would deny. Those that mark requests for ext_authz are no dry run: nothing is told of them.
+// TestShadowRuleReporting verifies that shadow rules are logged only if they
+// would deny. Shadow rules that mark requests for ext_authz are not a dry run,
+// so they appear in neither the log nor the decision metric.
 func TestShadowRuleReporting(t *testing.T) {
 	for _, c := range []struct {
 		prefix, port, result, series string
@@ -156,14 +162,16 @@ func TestShadowRuleReporting(t *testing.T) {
 	}
 }
 
-// Of several filters that let a request pass, the record names the policy that allowed it. Rules that only log have no say.
+// TestRecordedPolicyAcrossFilters verifies that the record names the policy
+// that allowed a request that passes several filters. LOG rules do not affect
+// the record.
 func TestRecordedPolicyAcrossFilters(t *testing.T) {
 	allow, deny, log := singlePolicyJSON("ALLOW", "get", methodPermissionJSON("GET"), matchAnyJSON),
 		singlePolicyJSON("DENY", "put", methodPermissionJSON("PUT"), matchAnyJSON),
 		singlePolicyJSON("LOG", "audit", methodPermissionJSON("GET"), matchAnyJSON)
 	for _, c := range []struct {
 		chain []string
-		want  string // "": there is no verdict
+		want  string // empty if no decision is recorded
 	}{
 		{[]string{deny, allow}, "get"},
 		{[]string{allow, deny}, "get"},
@@ -184,7 +192,9 @@ func TestRecordedPolicyAcrossFilters(t *testing.T) {
 	}
 }
 
-// The series of a policy goes some time after the last filter, or verdict, that counts on it.
+// TestUnusedDecisionSeriesExpire verifies that the metric series of a policy is
+// removed some time after the last filter or outcome that uses it is garbage
+// collected.
 func TestUnusedDecisionSeriesExpire(t *testing.T) {
 	var hours atomic.Int64
 	d := metrics.NewDecisions(func() time.Time { return time.Unix(3600*hours.Add(1), 0) })

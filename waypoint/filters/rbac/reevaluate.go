@@ -8,7 +8,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// dryRunPrefix begins the stat prefix that istiod gives to dry-run policies.
+// dryRunPrefix is the start of the stat prefix that istiod uses for dry-run
+// policies.
 const dryRunPrefix = "istio_dry_run_"
 
 var (

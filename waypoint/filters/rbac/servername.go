@@ -10,7 +10,9 @@ import (
 	networkv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/rbac/v3"
 )
 
-// readsServerName tells whether a network filter's decision may depend on the SNI. Of a matcher tree, which istiod does not make, it is assumed.
+// readsServerName reports whether the decision of the network filter c may
+// depend on the SNI. It assumes so for a matcher tree, which istiod does not
+// generate.
 func readsServerName(c *networkv3.RBAC) bool {
 	if c.GetMatcher() != nil || c.GetShadowMatcher() != nil {
 		return true
@@ -37,20 +39,24 @@ func permissionReadsServerName(p *rbacv3.Permission) bool {
 	case *rbacv3.Permission_NotRule:
 		return permissionReadsServerName(rule.NotRule)
 	case *rbacv3.Permission_Matcher:
-		return true // an extension
+		return true // an extension might read the SNI
 	}
 	return false
 }
 
-// decideByName decides. A name with a dot at its end, which no TLS client should send (RFC 6066, 3), is another one to Envoy and the same to many
-// servers: it has to pass both with and without its dot.
+// decideWithSNIVariants returns the decision of set for r. If the SNI ends in a
+// dot, r must be allowed both with and without the dot. TLS clients should not
+// send a trailing dot (RFC 6066, section 3). Envoy treats such a name as
+// different, but many servers treat it as the same name.
 func decideWithSNIVariants(set *authz.PolicySet, r *authz.Request) authz.Decision {
 	d := set.Decide(r)
 	if d.Allowed && strings.HasSuffix(r.ServerName, ".") {
 		name := r.ServerName
 		r.ServerName = name[:len(name)-1]
 		if other := set.Decide(r); !other.Allowed {
-			return other // and r is what the reason is about
+			// Leave r without the dot, so that the explanation matches this
+			// decision.
+			return other
 		}
 		r.ServerName = name
 	}

@@ -10,7 +10,8 @@ import (
 	networkv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/rbac/v3"
 )
 
-// A connection waits for the client's TLS hello where a policy may ask for the name in it, and only there.
+// TestReadsServerName verifies that the filter requests the SNI only if a
+// policy may depend on it. The connection then waits for the TLS ClientHello.
 func TestReadsServerName(t *testing.T) {
 	const name = `{"requested_server_name":{"exact":"a"}}`
 	for permission, want := range map[string]bool{

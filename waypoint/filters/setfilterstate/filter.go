@@ -1,25 +1,34 @@
-// Package setfilterstate leaves named strings for later filters, and for the tunnel's inside.
+// Package setfilterstate implements Envoy's set_filter_state filters, which
+// store named strings for later filters and for the connection inside a tunnel.
 //
-// What it does: computes each value from a format string when the request or the connection comes, and keeps it as filter
-// state: the request's own (HTTP), or the connection's (network).
+// Each value is computed from a format string when a request or connection
+// arrives. The HTTP filter stores it in the request's filter state, and the
+// network filter stores it in the connection's. For the principal keys, the
+// HTTP filter also sets Record.PeerPrincipal and Record.LocalPrincipal.
 //
-// Configured by: envoy.extensions.filters.http.set_filter_state.v3.Config (on_request_headers, clear_route_cache) and
-// envoy.extensions.filters.network.set_filter_state.v3.Config (on_new_connection; on_downstream_tls_handshake, which without
-// downstream TLS is the same moment). Of a value: object_key, factory_key, format_string, shared_with_upstream, skip_if_empty.
-// read_only has no effect in Envoy 1.40 either.
+// The HTTP filter is configured by
+// envoy.extensions.filters.http.set_filter_state.v3.Config and supports
+// on_request_headers and clear_route_cache. The network filter is configured by
+// envoy.extensions.filters.network.set_filter_state.v3.Config and supports
+// on_new_connection and on_downstream_tls_handshake, which coincide because
+// there is no downstream TLS. A value supports object_key, factory_key,
+// format_string, shared_with_upstream and skip_if_empty. The read_only field
+// has no effect, as in Envoy 1.40.
 //
-// Refuses: on_downstream_data; factories other than those below; formats other than text; format operators that are not known.
-// An expression of %CEL(…)% with an attribute that no request has is refused, too.
+// The proxy fails closed on:
+//   - on_downstream_data
+//   - factories other than those for addresses, strings and booleans
+//   - formats other than text
+//   - unknown format operators
+//   - a %CEL(...)% expression with an attribute that no request has
 //
-// Writes: filter state; Record.PeerPrincipal and LocalPrincipal with the keys of the principals.
+// # Missing values
 //
-// # Values that are not there
-//
-// Envoy writes "-" for an operator without a value, so a client without a URI in its certificate has the principal "-", which a
-// rule for principals ["*"] matches. Here a value of which no operator had anything to say is not set, and what an earlier
-// filter or the tunnel's outside left under that key is taken away.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// Envoy writes "-" for an operator without a value. A client whose certificate
+// has no URI then has the principal "-", which matches a rule with principals
+// ["*"]. This filter instead leaves the key unset if none of the operators has
+// a value. It also removes any value that an earlier filter or the outer
+// connection of the tunnel stored under that key.
 package setfilterstate
 
 import (
@@ -66,7 +75,8 @@ func Network(o format.Options) filter.Compiler[filter.Network] {
 		if err != nil {
 			return nil, err
 		}
-		// %REQUESTED_SERVER_NAME%, or the attribute of expressions
+		// The substring matches both %REQUESTED_SERVER_NAME% and the CEL
+		// attribute.
 		serverName := slices.ContainsFunc(slices.Concat(c.GetOnNewConnection(), c.GetOnDownstreamTlsHandshake()),
 			func(v *commonv3.FilterStateValue) bool {
 				return strings.Contains(strings.ToUpper(v.GetFormatString().GetTextFormatSource().GetInlineString()),
@@ -76,23 +86,26 @@ func Network(o format.Options) filter.Compiler[filter.Network] {
 	})
 }
 
-// addressKeys have a factory of their own in Envoy, which makes an address of the value; what is none is not set.
+// addressKeys lists the keys for which Envoy has a factory that parses the
+// value as an address. A value that is not an address is not set.
 var addressKeys = map[string]bool{
 	filter.OriginalDstLocalKey:                            true,
 	filter.OriginalDstRemoteKey:                           true,
 	"envoy.network.transport_socket.original_dst_address": true,
 }
 
-// stringFactories make a string of the value. The hashable ones take part in Envoy's choice of an upstream connection; here a
-// tunnel never shares its inside with another.
+// stringFactories lists the factories that store the value as a string. In
+// Envoy, the hashable ones also affect the choice of an upstream connection.
+// That is unnecessary here, because tunnels never share an inner connection.
 var stringFactories = map[string]bool{
 	"envoy.string": true, "envoy.hashable_string": true, "istio.hashable_string": true,
 }
 
-// boolFactory makes true or false of the value; what is neither is not set.
+// boolFactory is the factory that parses the value as true or false. Any other
+// value is not set.
 const boolFactory = "envoy.bool"
 
-// entry is a compiled FilterStateValue.
+// A stateValue is a compiled FilterStateValue.
 type stateValue struct {
 	key       string
 	format    *format.Format
@@ -102,7 +115,8 @@ type stateValue struct {
 	skipEmpty bool
 }
 
-// compile compiles a list of values; where is that of [setting.Each].
+// compileValues compiles a list of FilterStateValue messages. errFormat is the
+// format of error messages, as in [xdsvalue.CompileEach].
 func compileValues(errFormat string, list []*commonv3.FilterStateValue, o format.Options) ([]stateValue, error) {
 	return xdsvalue.CompileEach(errFormat, list,
 		func(v *commonv3.FilterStateValue) (stateValue, error) { return compileValue(v, o) })
@@ -138,16 +152,21 @@ func compileValue(v *commonv3.FilterStateValue, o format.Options) (stateValue, e
 	return e, nil
 }
 
-// outcome is what becomes of a key.
+// A stateAction is the change that evaluating a [stateValue] makes to its
+// filter state key.
 type stateAction uint8
 
 const (
 	actionSet    stateAction = iota
-	actionRemove             // there is no value
-	actionKeep               // what is there stays, as in Envoy: the value is to be skipped, or makes no object
+	actionRemove             // the format produced no value
+	// actionKeep leaves the existing value in place, as Envoy does if the new
+	// value is skipped or is invalid for its factory.
+	actionKeep
 )
 
-// eval computes a value. Most are a text that the request or its connection has already, which known finds.
+// eval computes the value from r and returns it with the action to take. Most
+// values equal a string that the request or connection already has, so eval
+// converts the bytes with intern to avoid an allocation.
 func (e *stateValue) eval(r *telemetry.Record, intern func([]byte) string) (text string, o stateAction) {
 	buf := scratchPool.Get().(*[]byte)
 	defer scratchPool.Put(buf)
@@ -168,7 +187,7 @@ func (e *stateValue) eval(r *telemetry.Record, intern func([]byte) string) (text
 	}
 	a, err := netip.ParseAddrPort(text)
 	if err != nil || a.Addr().Zone() != "" || !hasCanonicalPort(text) {
-		return "", actionKeep // a host name, as the authority of a CONNECT may be
+		return "", actionKeep // a CONNECT authority may be a host name
 	}
 	if *buf = a.AppendTo((*buf)[:0]); string(*buf) == text {
 		return text, actionSet
@@ -176,10 +195,11 @@ func (e *stateValue) eval(r *telemetry.Record, intern func([]byte) string) (text
 	return string(*buf), actionSet
 }
 
-// scratch is where values are put together.
+// scratchPool holds the buffers in which values are formatted.
 var scratchPool = sync.Pool{New: func() any { return new([]byte) }}
 
-// known returns b as a text, one of these if it is equal.
+// internString returns b as a string. If b equals one of candidates, it returns
+// that string and does not allocate.
 func internString(b []byte, candidates ...string) string {
 	for _, t := range candidates {
 		if string(b) == t {
@@ -189,7 +209,8 @@ func internString(b []byte, candidates ...string) string {
 	return string(b)
 }
 
-// plainPort refuses a port that is read here, but that another parser may read otherwise, as "080".
+// hasCanonicalPort reports whether the port of an "ip:port" string has no
+// leading zero. Other parsers may interpret a port such as "080" differently.
 func hasCanonicalPort(text string) bool {
 	port := text[strings.LastIndexByte(text, ':')+1:]
 	return port == "0" || port[0] != '0'
@@ -201,9 +222,12 @@ type httpFilter struct {
 	clearRoute bool
 }
 
-// Request computes the values of one request.
+// Request computes the configured values and stores them in the request's
+// filter state.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
-	if x.Conn.TLS { // the principals are those of this very connection; nothing has put them into the record yet
+	// The principals belong to this TLS connection, and nothing has copied them
+	// to the record yet.
+	if x.Conn.TLS {
 		x.Record.PeerPrincipal, x.Record.LocalPrincipal = x.Conn.PeerURISAN, x.Conn.LocalURISAN
 	}
 	existing := func(b []byte) string {
@@ -220,7 +244,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		case actionRemove:
 			x.State.Delete(e.key)
 			if _, existing := x.Conn.State.Get(e.key); existing {
-				x.State.Set(e.key, "", filter.NotShared) // hides the connection's
+				x.State.Set(e.key, "", filter.NotShared) // hide the connection's value
 			}
 		}
 		switch e.key {
@@ -245,11 +269,12 @@ type networkFilter struct {
 // ReadsServerName implements [filter.ServerNameReader].
 func (f *networkFilter) ReadsServerName() bool { return f.readsServerName }
 
-// Connect computes the values of one connection. It denies none.
+// Connect computes the configured values and stores them in the connection's
+// filter state. It never denies the connection.
 func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
 	r := telemetry.Record{}
 	for i := range f.entries {
-		c.FillRecord(&r) // an entry may change what the next one reads
+		c.FillRecord(&r) // an entry can affect the next entry's input
 		e := &f.entries[i]
 		switch text, o := e.eval(&r, func(b []byte) string {
 			return internString(b, r.PeerPrincipal, r.LocalPrincipal)

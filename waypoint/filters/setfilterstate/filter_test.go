@@ -14,7 +14,8 @@ import (
 	networkv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/set_filter_state/v3"
 )
 
-// connectAuthority is what istiod sends for connect_terminate.
+// connectAuthority is the filter configuration that istiod sends for the
+// connect_terminate listener.
 const connectAuthority = `{"on_request_headers":[
 	{"object_key":"envoy.filters.listener.original_dst.local_ip","format_string":{"text_format_source":{"inline_string":"%REQ(:AUTHORITY)%"}},"shared_with_upstream":"ONCE"},
 	{"object_key":"io.istio.connect_authority","factory_key":"istio.hashable_string","format_string":{"text_format_source":{"inline_string":"%REQ(:AUTHORITY)%"}},"shared_with_upstream":"ONCE"},
@@ -67,7 +68,8 @@ func TestConnectAuthority(t *testing.T) {
 	if _, ok := x.Conn.State.Get(filter.AuthorityKey); ok {
 		t.Error("the authority of one stream was written to the connection of all")
 	}
-	// ONCE: the tunnel has them, the connection behind it does not.
+	// Values shared ONCE reach the tunnel's inner connection, but not the
+	// connection after it.
 	var tunnelState, nextState filter.State
 	x.State.CopyShared(nil, &tunnelState)
 	expectState(t, &tunnelState, want)
@@ -91,7 +93,8 @@ func TestAuthorityIsParsedAsAddress(t *testing.T) {
 	}
 }
 
-// Envoy would set "-", which matches principals ["*"].
+// TestAbsentPrincipalIsNotSet verifies that a client without a URI SAN gets no
+// principal. Envoy would set "-", which matches principals ["*"].
 func TestAbsentPrincipalIsNotSet(t *testing.T) {
 	f := compileHTTP(t, connectAuthority)
 	c := hboneConn()
@@ -125,7 +128,9 @@ func TestSkipIfEmptyAndClearRoute(t *testing.T) {
 	expectState(t, &x.State, map[string]string{"k": "2", "both": "1/2"})
 }
 
-// What istiod sends with AMBIENT_ENABLE_TLS_PROXY_HTTP_METRICS, and a value that is no boolean, which leaves what is there.
+// TestBoolFactory verifies the envoy.bool factory, which istiod uses with
+// AMBIENT_ENABLE_TLS_PROXY_HTTP_METRICS. A value that is not a boolean leaves
+// the key unchanged.
 func TestBoolFactory(t *testing.T) {
 	f := compileHTTP(t, `{"on_request_headers":[
 		{"object_key":"istio.peer_metadata.enable_tls_filter_exchange","factory_key":"envoy.bool","format_string":{"text_format_source":{"inline_string":"true"}},"shared_with_upstream":"ONCE"},
@@ -144,7 +149,7 @@ func TestNetworkFilter(t *testing.T) {
 		return MustCompile(t, setfilterstate.Network(format.Options{}), "connect_authority",
 			ParseJSON(t, &networkv3.Config{}, config))
 	}
-	// direct-tcp shares the original destination anew.
+	// The direct-tcp chain shares the original destination again.
 	f := build(`{"on_new_connection":[{"object_key":"envoy.filters.listener.original_dst.local_ip","shared_with_upstream":"ONCE",
 		"format_string":{"text_format_source":{"inline_string":"%FILTER_STATE(envoy.filters.listener.original_dst.local_ip:PLAIN)%"}}}]}`)
 	c := &filter.Conn{}
@@ -158,7 +163,8 @@ func TestNetworkFilter(t *testing.T) {
 	c.State.CopyShared(nil, &up)
 	expectState(t, &up, map[string]string{filter.OriginalDstLocalKey: "10.0.0.5:9000"})
 
-	// Multi-network: the address, unless the authority was a host name.
+	// The multi-network configuration uses the original address, unless the
+	// authority was a host name.
 	f = build(`{"on_new_connection":[{"object_key":"envoy.network.transport_socket.original_dst_address","shared_with_upstream":"ONCE","format_string":{
 		"text_format_source":{"inline_string":"%CEL('envoy.filters.listener.original_dst.local_ip' in filter_state ? filter_state['envoy.filters.listener.original_dst.local_ip']: r'240.240.0.1:80')%"}}}]}`)
 	f.Connect(c)

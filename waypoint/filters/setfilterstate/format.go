@@ -8,11 +8,14 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 )
 
-// compileFormat compiles the text forms of a format string. The list of formatters is not consulted: an operator that one of
-// them would add is either built in or refused.
+// compileFormat compiles the text forms of a SubstitutionFormatString. It
+// ignores the formatters list, because any operator that a formatter would add
+// is either built in or rejected.
 func compileFormat(s *corev3.SubstitutionFormatString, o format.Options) (*format.Format, error) {
 	o.OmitEmpty = s.GetOmitEmptyValues()
-	o.Report = nil // an operator that is empty here could be a principal
+	// An unknown operator must be an error, because its empty value could be
+	// used as a principal.
+	o.Report = nil
 	var text string
 	switch s.GetFormat().(type) {
 	case *corev3.SubstitutionFormatString_TextFormat:

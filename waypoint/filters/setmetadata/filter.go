@@ -1,10 +1,15 @@
-// Package setmetadata writes fixed values into a request's metadata, for filters, routes and logs that read it.
+// Package setmetadata implements Envoy's set_metadata filter, which writes
+// fixed values to a request's dynamic metadata for use by filters, routes and
+// logs.
 //
-// Configured by: envoy.extensions.filters.http.set_metadata.v3.Config: metadata, and the older metadata_namespace and value. Notes: typed_value, which nothing here reads.
+// The filter is configured by
+// envoy.extensions.filters.http.set_metadata.v3.Config. It supports metadata
+// and the deprecated fields metadata_namespace and value. The proxy reports and
+// ignores typed_value, because nothing reads typed metadata.
 //
-// Writes: metadata. What is there already is merged with it where allow_overwrite says so, and else stays; counter http.<prefix>.set_metadata.overwrite_denied.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// If a namespace already has values, the new values are merged into it only if
+// allow_overwrite is set. Otherwise the namespace is left unchanged and
+// http.<prefix>.set_metadata.overwrite_denied is incremented.
 package setmetadata
 
 import (
@@ -20,14 +25,15 @@ import (
 	setv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/set_metadata/v3"
 )
 
-// HTTP returns the compiler.
+// HTTP returns the filter's compiler. The filter registers its counter in
+// stats.
 func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
 	return filter.NewStatsCompiler(func(base string, name filter.Named, c *setv3.Config) (filter.HTTP, error) {
 		f := &httpFilter{Named: name, overwriteDenied: stats.EnvoyCounter(base + "set_metadata.overwrite_denied")}
-		if c.GetValue() != nil { //nolint:staticcheck // deprecated, and in use
+		if c.GetValue() != nil { //nolint:staticcheck // deprecated but still in use
 			f.entries = append(f.entries, &setv3.Metadata{
 				MetadataNamespace: c.GetMetadataNamespace(), Value: c.GetValue(), AllowOverwrite: true,
-			}) //nolint:staticcheck // likewise
+			}) //nolint:staticcheck // deprecated but still in use
 		}
 		for i, m := range c.GetMetadata() {
 			if m.GetTypedValue() != nil {
@@ -62,7 +68,8 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	return filter.Continue
 }
 
-// merged has what both have: lists grow, and of all else the newer counts.
+// mergeStructs returns the recursive merge of existing and update. Lists are
+// concatenated, and for other conflicting fields the value in update wins.
 func mergeStructs(existing, update *structpb.Struct) *structpb.Struct {
 	out := &structpb.Struct{Fields: maps.Clone(existing.GetFields())}
 	for name, v := range update.GetFields() {

@@ -1,14 +1,13 @@
-// Package stats reports requests and TCP sessions to Istio's standard metrics.
+// Package stats implements the istio.stats filters, which report requests and
+// TCP sessions to Istio's standard metrics, such as istio_requests_total.
 //
-// What it does: hands the finished Record of each request, and the Record so far of each session, to telemetry/metrics. gRPC
-// messages of a request that lasts are reported meanwhile, every interval.
+// The filters pass the final Record of each request, and the current Record of
+// each session, to package telemetry/metrics. The messages of a long-lived gRPC
+// stream are reported at each reporting interval.
 //
-// Configured by: stats.PluginConfig (istio.stats), as telemetry/metrics honours it. Refuses: nothing. Notes: the fields that
-// metrics does not honour, by name.
-//
-// Writes: istio_requests_total and the other metrics of package metrics.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// The filters are configured by stats.PluginConfig, to the extent that
+// telemetry/metrics supports it. The proxy reports each unsupported field by
+// name and never fails closed.
 package stats
 
 import (
@@ -45,7 +44,8 @@ type httpFilter struct {
 	streams streamTracker
 }
 
-// Request begins to watch a gRPC request.
+// Request starts tracking a gRPC request, so that its messages are reported
+// while it is in flight.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if x.Record.GRPC && x.GRPCMessages != nil {
 		s := f.streams.track(x)
@@ -55,14 +55,16 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	return filter.Continue
 }
 
-// Response goes on watching.
+// Response arranges for a tracked gRPC stream's label expressions to be
+// evaluated when the response body starts.
 func (f *httpFilter) Response(x *filter.Exchange) {
 	if s, ok := x.Local(f).(*stream); ok && !s.evaluated {
 		x.AddBodyFilter((*responseObserver)(s))
 	}
 }
 
-// Finish reports the request.
+// Finish reports the finished request, and its remaining gRPC messages, to the
+// metrics.
 func (f *httpFilter) Finish(x *filter.Exchange) {
 	f.chain.ObserveHTTP(x.Record)
 	s, ok := x.Local(f).(*stream)
@@ -70,7 +72,7 @@ func (f *httpFilter) Finish(x *filter.Exchange) {
 		return
 	}
 	requests, responses := x.Record.RequestMessages, x.Record.ResponseMessages
-	if x.GRPCMessages != nil { // the filter that counts comes later in the chain
+	if x.GRPCMessages != nil { // grpc_stats is later in the chain
 		requests, responses = x.GRPCMessages.Requests.Load(), x.GRPCMessages.Responses.Load()
 	}
 	f.streams.untrack(s, x.Record, requests, responses)
@@ -86,25 +88,27 @@ type networkFilter struct {
 	sessions map[sessionKey]*session
 }
 
-// sessionKey is what stays the same in all reports of a session.
+// A sessionKey identifies a TCP session across its reports.
 type sessionKey struct {
 	connection uint64
 	start      time.Time
 }
 
-// session is an open session. Reports about one come one after the other.
+// A session is the metrics state of an open TCP session. The reports for one
+// session are never concurrent.
 type session struct {
 	metrics.Connection
-	lastReport time.Duration // of the last report, since the session began
+	lastReport time.Duration // measured from the start of the session
 }
 
-// Connect lets everybody pass.
+// Connect allows every connection.
 func (f *networkFilter) Connect(*filter.Conn) *filter.Denial { return nil }
 
-// Interval is the configuration's tcp_reporting_duration.
+// Interval returns the configured tcp_reporting_duration.
 func (f *networkFilter) Interval() time.Duration { return f.chain.ReportingInterval() }
 
-// Report counts a session. One that is first heard of when it goes on, or at its end, is counted as opened then.
+// Report updates the metrics of the TCP session that r describes. A session is
+// counted as opened at its first report, whatever the phase of that report.
 func (f *networkFilter) Report(r *telemetry.Record, phase filter.SessionPhase) {
 	k := sessionKey{r.ConnectionID, r.Start}
 	f.mu.Lock()
@@ -120,7 +124,8 @@ func (f *networkFilter) Report(r *telemetry.Record, phase filter.SessionPhase) {
 	}
 	switch phase {
 	case filter.SessionOngoing:
-		// The caller's clock ticks unevenly: a tick that is a little early is not left out.
+		// The caller's timer is imprecise, so a report that is up to 10% early
+		// is accepted.
 		interval := f.chain.ReportingInterval()
 		if d, _ := r.Duration.Get(); interval > 0 && d-s.lastReport >= interval-interval/10 {
 			s.lastReport = d

@@ -20,7 +20,8 @@ func pluginConfig() *statsv1.PluginConfig {
 		TcpReportingDuration: durationpb.New(10 * time.Second)}
 }
 
-// expect looks for series by name and value, whatever their labels.
+// expectSeries verifies that m has a series for each "name value" pair in want,
+// ignoring labels.
 func expectSeries(t *testing.T, m *metrics.Mesh, want ...string) {
 	t.Helper()
 	var b strings.Builder
@@ -63,7 +64,8 @@ func TestTCPSessionMetrics(t *testing.T) {
 	m := metrics.NewMesh(metrics.MeshOptions{})
 	f := MustCompile(t, Network(m), "istio.stats", pluginConfig()).(*networkFilter)
 	start := time.Now()
-	at := func(id uint64, d time.Duration, received, sent uint64) *telemetry.Record { // a new Record each time
+	// A new Record each time.
+	at := func(id uint64, d time.Duration, received, sent uint64) *telemetry.Record {
 		return &telemetry.Record{
 			Start: start, ConnectionID: id, Duration: telemetry.Took(d), WireBytesReceived: received,
 			WireBytesSent: sent,
@@ -85,7 +87,7 @@ func TestTCPSessionMetrics(t *testing.T) {
 	if len(f.sessions) != 0 {
 		t.Errorf("%d sessions are left", len(f.sessions))
 	}
-	f.Report(at(3, time.Second, 1, 1), filter.SessionClosed) // never heard of before
+	f.Report(at(3, time.Second, 1, 1), filter.SessionClosed) // first report of this session
 	expectSeries(t, m, "istio_tcp_connections_opened_total 3", "istio_tcp_connections_closed_total 3",
 		"istio_tcp_received_bytes_total 112")
 	if f.Connect(&filter.Conn{}) != nil || len(f.sessions) != 0 {
@@ -93,7 +95,8 @@ func TestTCPSessionMetrics(t *testing.T) {
 	}
 }
 
-// An interval of zero means at the end only.
+// TestSessionWithoutInterval verifies that with an interval of zero, bytes are
+// reported only when the session closes.
 func TestSessionWithoutInterval(t *testing.T) {
 	m := metrics.NewMesh(metrics.MeshOptions{})
 	c := pluginConfig()

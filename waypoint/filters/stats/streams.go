@@ -11,8 +11,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
-// streams are the gRPC requests that a filter has under way. Every interval the messages of all of them are counted, so that a stream of
-// days shows in rates, whether or not anything passes at that moment. Nothing ticks while there are none.
+// A streamTracker holds a filter's in-flight gRPC requests. At each reporting
+// interval it reports the messages of all of them, so that a stream that lasts
+// for days appears in rates even if it is idle at that moment. Its timer runs
+// only while there are streams.
 type streamTracker struct {
 	chain        *metrics.Chain
 	shards       [8]streamShard
@@ -23,10 +25,11 @@ type streamTracker struct {
 type streamShard struct {
 	mu    sync.Mutex
 	first *stream
-	_     [48]byte // two locks do not share a cache line
+	_     [48]byte // keeps locks on separate cache lines
 }
 
-// stream is one request. Its shard's lock guards it, save for reached.
+// A stream is the state of one tracked gRPC request. The lock of its shard
+// guards all fields except forwarded.
 type stream struct {
 	tracker    *streamTracker
 	x          *filter.Exchange
@@ -34,14 +37,16 @@ type stream struct {
 	prev, next *stream
 
 	messages            *filter.MessageCounts
-	use                 uint64 // of messages, while they are this request's
-	requests, responses uint64 // counted so far
+	use                 uint64 // generation of messages for this request
+	requests, responses uint64 // messages reported so far
 
-	// reached is set once the request is on its way to an endpoint. Then who has what is below is known, and does not change while a body
-	// passes: a request that is sent anew has come to its end before.
+	// forwarded is set when the request starts to be sent upstream. From then
+	// on, the data that labelRecord needs is known. That data does not change
+	// while the body is streaming, because a request is retried only after its
+	// body has ended.
 	forwarded   atomic.Bool
-	labelRecord telemetry.Record // who talks to whom, and nothing else
-	values      metrics.Values   // of the configuration's expressions, once evaluated
+	labelRecord telemetry.Record // only the source and destination fields
+	values      metrics.Values   // results of the label expressions
 	evaluated   bool
 }
 
@@ -52,7 +57,7 @@ var (
 	}
 )
 
-// begin adds a request that has messages to count.
+// track starts tracking the gRPC request x and returns its stream.
 func (t *streamTracker) track(x *filter.Exchange) *stream {
 	s := streamPool.Get().(*stream)
 	s.tracker, s.x = t, x
@@ -68,13 +73,17 @@ func (t *streamTracker) track(x *filter.Exchange) *stream {
 	return s
 }
 
-// request and response are the bodies of a stream's two directions, which pass unchanged.
+// requestObserver and responseObserver are the [filter.BodyFilter]
+// implementations for the two directions of a stream. They leave the body
+// unchanged.
 type (
 	requestObserver  stream
 	responseObserver stream
 )
 
-// Data notes who talks to whom when the first of the request goes out. The request's own goroutine calls it, or the one that passes its body on.
+// Data records the stream's source and destination when the first chunk of the
+// request is sent upstream. It is called on the request's goroutine or on the
+// goroutine that forwards the request body.
 func (s *requestObserver) Data(p []byte, _ *header.Fields) ([]byte, error) {
 	if s.forwarded.Load() {
 		return p, nil
@@ -91,8 +100,10 @@ func (s *requestObserver) Data(p []byte, _ *header.Fields) ([]byte, error) {
 	return p, nil
 }
 
-// Data notes the labels that expressions give, in case the answer goes on for long. It does so once: all messages of a stream have the same labels. Only
-// the request's own goroutine calls it, since an expression may ask for anything.
+// Data evaluates the label expressions at the first chunk of the response, in
+// case the response lasts long. They are evaluated only once, so all messages
+// of a stream have the same labels. Only the request's goroutine calls Data,
+// because an expression may read any attribute of the request.
 func (s *responseObserver) Data(p []byte, _ *header.Fields) ([]byte, error) {
 	if s.evaluated {
 		return p, nil
@@ -105,7 +116,8 @@ func (s *responseObserver) Data(p []byte, _ *header.Fields) ([]byte, error) {
 	return p, nil
 }
 
-// end counts the rest of a request's messages and forgets it.
+// untrack reports the messages of s that have not been reported yet, given the
+// final totals, and returns s to the pool.
 func (t *streamTracker) untrack(s *stream, r *telemetry.Record, requests, responses uint64) {
 	sh := &t.shards[s.shard]
 	sh.mu.Lock()
@@ -133,7 +145,7 @@ func (t *streamTracker) untrack(s *stream, r *telemetry.Record, requests, respon
 	streamPool.Put(s)
 }
 
-// start makes the clock tick, if it does not.
+// startTimer starts the reporting timer if it is not running.
 func (t *streamTracker) startTimer() {
 	interval := t.chain.ReportingInterval()
 	if interval <= 0 || t.timerRunning.Load() || !t.timerRunning.CompareAndSwap(false, true) {
@@ -142,7 +154,7 @@ func (t *streamTracker) startTimer() {
 	timer := t.timer.Load()
 	if timer == nil {
 		timer = time.AfterFunc(time.Hour, t.tick)
-		t.timer.Store(timer) // before it can tick
+		t.timer.Store(timer) // store the timer before it can fire
 	}
 	timer.Reset(interval)
 }
@@ -153,7 +165,9 @@ func (t *streamTracker) tick() {
 		return
 	}
 	t.timerRunning.Store(false)
-	for i := range t.shards { // one that began meanwhile has found the clock ticking
+	// A stream that was added in the meantime saw a running timer and did not
+	// start it.
+	for i := range t.shards {
 		t.shards[i].mu.Lock()
 		hasStreams := t.shards[i].first != nil
 		t.shards[i].mu.Unlock()
@@ -164,7 +178,8 @@ func (t *streamTracker) tick() {
 	}
 }
 
-// count counts the messages of all streams so far. It tells whether there are any streams.
+// reportAll reports the new messages of all tracked streams. It returns false
+// if there are no streams.
 func (t *streamTracker) reportAll(now time.Time) (hasStreams bool) {
 	for i := range t.shards {
 		sh := &t.shards[i]
@@ -181,7 +196,7 @@ func (t *streamTracker) reportAll(now time.Time) (hasStreams bool) {
 func (t *streamTracker) reportStream(s *stream, now time.Time) {
 	requests, responses := s.messages.Requests.Load(), s.messages.Responses.Load()
 	switch {
-	case s.messages.Generation.Load() != s.use: // the request is over, and its end comes by soon
+	case s.messages.Generation.Load() != s.use: // finished; untrack will report the rest
 		return
 	case !s.forwarded.Load() || !s.evaluated:
 		return

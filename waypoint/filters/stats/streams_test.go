@@ -26,14 +26,15 @@ func startCall(f *httpFilter, messages *filter.MessageCounts) *filter.Exchange {
 	return x
 }
 
-// pass sends a piece through the bodies that the filter has named.
+// sendChunk sends a chunk through the body filters that were added to x.
 func sendChunk(t *testing.T, x *filter.Exchange) {
 	if _, err := RunBodyFilters(x, nil, "piece"); err != nil {
 		t.Error(err)
 	}
 }
 
-// Messages of a stream that lasts are counted while it lasts, and none is counted twice.
+// TestLongStreamIsReportedInFlight verifies that a stream's messages are
+// reported while it is open, and that no message is counted twice.
 func TestLongStreamIsReportedInFlight(t *testing.T) {
 	m := metrics.NewMesh(metrics.MeshOptions{})
 	f := MustCompile(t, HTTP(m), "istio.stats", pluginConfig()).(*httpFilter)
@@ -55,7 +56,9 @@ func TestLongStreamIsReportedInFlight(t *testing.T) {
 	f.streams.reportAll(time.Now())
 	expectSeries(t, m, "istio_request_messages_total 1", "istio_response_messages_total 3")
 
-	// At the end the counting filter, which comes first in the chain, has written the totals and gone on to another request.
+	// When the stream ends, the grpc_stats filter, which is earlier in the
+	// chain, has already written the totals and reused its counters for another
+	// request.
 	x.GRPCMessages.Generation.Add(1)
 	x.GRPCMessages.Requests.Store(100)
 	f.streams.reportAll(time.Now())
@@ -68,7 +71,8 @@ func TestLongStreamIsReportedInFlight(t *testing.T) {
 	}
 }
 
-// What is kept of one stream is not the next one's.
+// TestPooledStreamIsReset verifies that no state of a stream leaks to the next
+// request.
 func TestPooledStreamIsReset(t *testing.T) {
 	c := pluginConfig()
 	c.Metrics = []*statsv1.MetricConfig{{Dimensions: map[string]string{"path": "request.path"}}}
@@ -89,7 +93,8 @@ func TestPooledStreamIsReset(t *testing.T) {
 	}
 }
 
-// With labels by expression they are known when the answer begins, and stay.
+// TestLongStreamKeepsExpressionLabels verifies that label expressions are
+// evaluated when the response starts and keep their values afterward.
 func TestLongStreamKeepsExpressionLabels(t *testing.T) {
 	m := metrics.NewMesh(metrics.MeshOptions{})
 	c := pluginConfig()
@@ -112,7 +117,9 @@ func TestLongStreamKeepsExpressionLabels(t *testing.T) {
 	}
 }
 
-// The clock ticks by itself while there are streams, and only then. Every message of many short and long streams is counted once.
+// TestConcurrentStreamsAreCountedOnce verifies that each message of many short
+// and long streams is counted exactly once, and that the timer runs only while
+// there are streams.
 func TestConcurrentStreamsAreCountedOnce(t *testing.T) {
 	m := metrics.NewMesh(metrics.MeshOptions{})
 	c := pluginConfig()
@@ -122,7 +129,7 @@ func TestConcurrentStreamsAreCountedOnce(t *testing.T) {
 	var wg sync.WaitGroup
 	for range workers {
 		wg.Go(func() {
-			messages := &filter.MessageCounts{} // used again for each call, as the filter that counts does
+			messages := &filter.MessageCounts{} // reused for each call, as grpc_stats does
 			for range calls {
 				x := startCall(f, messages)
 				for range each {
@@ -154,14 +161,15 @@ func TestConcurrentStreamsAreCountedOnce(t *testing.T) {
 	if sum != workers*calls*each {
 		t.Errorf("counted %d messages of %d", sum, workers*calls*each)
 	}
-	for f.streams.timerRunning.Load() { // ends by itself
+	for f.streams.timerRunning.Load() { // the timer stops by itself
 		time.Sleep(time.Millisecond)
 	}
 	long := startCall(f, &filter.MessageCounts{})
 	sendChunk(t, long)
 	long.GRPCMessages.Requests.Add(1000)
 	want := fmt.Sprintf("} %d\n", sum+1000)
-	for deadline := time.Now().Add(20 * time.Second); ; time.Sleep(time.Millisecond) { // nothing but the clock counts them
+	// Only the timer reports these messages.
+	for deadline := time.Now().Add(20 * time.Second); ; time.Sleep(time.Millisecond) {
 		b.Reset()
 		if err := m.WritePrometheus(&b); err != nil {
 			t.Fatal(err)

@@ -11,7 +11,8 @@ import (
 	"github.com/tetratelabs/wazero/api"
 )
 
-// result is what a function of the host returns (proxy_status_t).
+// An abiStatus is the status that a host function returns to a plugin
+// (proxy_status_t).
 type abiStatus uint32
 
 const (
@@ -26,16 +27,20 @@ const (
 	statusUnimplemented       abiStatus = 12
 )
 
-// function is one of the host's, for plugins to call.
+// A hostFunction is a function of the Proxy-Wasm ABI that plugins can call.
 type hostFunction struct {
-	// params has a letter for each parameter. i is a number of 32 bits, I one of 64; p and l are where some bytes are in the plugin's memory, and how many; o is where
-	// a result goes.
+	// params has one letter for each parameter: i for a 32-bit integer, I for a
+	// 64-bit integer, p and l for the address and the length of bytes in the
+	// plugin's memory, and o for the address at which a result is stored.
 	params string
-	// call gets parameters that have passed [function.takes].
+	// call implements the function. Its arguments have passed
+	// [hostFunction.validateArgs].
 	call func(in *instance, a []uint64) abiStatus
 }
 
-// takes clears the upper halves of parameters of 32 bits, which mean nothing. false: the plugin names bytes outside of its memory.
+// validateArgs reports whether every byte range in the arguments a lies within
+// the plugin's memory. It also clears the upper half of each 32-bit argument,
+// which is undefined.
 func (f *hostFunction) validateArgs(in *instance, a []uint64) bool {
 	for i, kind := range []byte(f.params) {
 		if kind != 'I' {
@@ -48,7 +53,8 @@ func (f *hostFunction) validateArgs(in *instance, a []uint64) bool {
 	return true
 }
 
-// functions are those of the ABI, from version 0.1.0 to 0.2.1.
+// hostFunctions returns the host functions of Proxy-Wasm ABI versions 0.1.0 to
+// 0.2.1, by name.
 func hostFunctions() map[string]hostFunction {
 	return map[string]hostFunction{
 		"proxy_log":           {"ipl", logMessage},
@@ -57,7 +63,7 @@ func hostFunctions() map[string]hostFunction {
 			"o", func(in *instance, a []uint64) abiStatus {
 				return in.writeUint64(a[0], uint64(time.Now().UnixNano()))
 			},
-		}, //nolint:gosec // after 1970
+		}, // the time is after 1970
 		"proxy_set_tick_period_milliseconds": {"i", func(in *instance, a []uint64) abiStatus {
 			in.setTickPeriod(time.Duration(a[0]) * time.Millisecond)
 			return statusOK
@@ -110,7 +116,9 @@ func hostFunctions() map[string]hostFunction {
 	}
 }
 
-// link gives a module the functions that it asks for. Those that are not here answer "unimplemented", and it is noted who asked.
+// linkHostFunctions provides the host functions that the module code imports
+// from "env". An unknown function is linked to a stub that returns
+// statusUnimplemented and records the call.
 func linkHostFunctions(r wazero.Runtime, code wazero.CompiledModule) error {
 	known := hostFunctions()
 	b := r.NewHostModuleBuilder("env")
@@ -132,7 +140,8 @@ func linkHostFunctions(r wazero.Runtime, code wazero.CompiledModule) error {
 				in, _ := ctx.Value(instanceKey{}).(*instance)
 				in.chargeWork(hostCallCost)
 				got := statusInvalidMemoryAccess
-				if in.memory != nil && k.validateArgs(in, stack) { // A start function runs before memory is set.
+				// A start function runs before in.memory is set.
+				if in.memory != nil && k.validateArgs(in, stack) {
 					got = k.call(in, stack)
 				}
 				if results > 0 {
@@ -144,37 +153,41 @@ func linkHostFunctions(r wazero.Runtime, code wazero.CompiledModule) error {
 	return err
 }
 
-// bytes are those that two parameters name, a p and an l. They are valid until the plugin runs again.
+// readBytes returns length bytes of the plugin's memory at address at. The two
+// values must be a validated p and l argument pair. The result is valid until
+// the plugin runs again.
 func (in *instance) readBytes(at, length uint64) []byte {
-	b, _ := in.memory.Read(uint32(at), uint32(length)) //nolint:gosec // takes has seen to it that they are there
+	b, _ := in.memory.Read(uint32(at), uint32(length)) // validateArgs has checked the range
 	in.chargeWork(len(b))
 	return b
 }
 
 func (in *instance) writeUint32(at uint64, v uint32) abiStatus {
-	if !in.memory.WriteUint32Le(uint32(at), v) { //nolint:gosec // it has 32 bits
+	if !in.memory.WriteUint32Le(uint32(at), v) { // a 32-bit argument
 		return statusInvalidMemoryAccess
 	}
 	return statusOK
 }
 
 func (in *instance) writeUint64(at, v uint64) abiStatus {
-	if !in.memory.WriteUint64Le(uint32(at), v) { //nolint:gosec // likewise
+	if !in.memory.WriteUint64Le(uint32(at), v) { // a 32-bit argument
 		return statusInvalidMemoryAccess
 	}
 	return statusOK
 }
 
-// give copies bytes into memory that the plugin allocates, and writes where they are and how many.
+// copyToPlugin copies b into memory that the plugin allocates. It stores the
+// address of the copy at ptrAddr and its length at lengthAddr.
 func copyToPlugin[T string | []byte](in *instance, b T, ptrAddr, lengthAddr uint64) abiStatus {
 	in.chargeWork(len(b))
-	at, length := uint32(0), uint32(len(b)) //nolint:gosec // spend bounds it
+	at, length := uint32(0), uint32(len(b)) // bounded by chargeWork
 	if length > 0 {
 		in.allocStack[0] = uint64(length)
 		if err := in.alloc.CallWithStack(in, in.allocStack[:]); err != nil {
-			panic(err) // The allocator has trapped, so the callback must not continue.
+			// The allocator has trapped, so the callback must not continue.
+			panic(err)
 		}
-		at = uint32(in.allocStack[0]) //nolint:gosec // the upper half means nothing
+		at = uint32(in.allocStack[0]) // the upper half is undefined
 	}
 	dst, ok := in.memory.Read(at, length)
 	if !ok || at == 0 && length > 0 || in.writeUint32(ptrAddr, at) != statusOK {
@@ -185,7 +198,7 @@ func copyToPlugin[T string | []byte](in *instance, b T, ptrAddr, lengthAddr uint
 }
 
 func setEffectiveContext(in *instance, a []uint64) abiStatus {
-	s := in.streams[uint32(a[0])] //nolint:gosec // it has 32 bits
+	s := in.streams[uint32(a[0])] // a 32-bit argument
 	if s == nil && a[0] != rootContextID {
 		return statusBadArgument
 	}
@@ -193,7 +206,8 @@ func setEffectiveContext(in *instance, a []uint64) abiStatus {
 	return statusOK
 }
 
-// levels are those of the ABI: trace, debug, info, warn, error, critical.
+// logLevels maps the ABI's log levels (trace, debug, info, warn, error,
+// critical) to slog levels.
 var logLevels = [...]slog.Level{
 	slog.LevelDebug - 4, slog.LevelDebug, slog.LevelInfo, slog.LevelWarn, slog.LevelError, slog.LevelError + 4,
 }
@@ -212,13 +226,15 @@ func logMessage(in *instance, a []uint64) abiStatus {
 func getLogLevel(in *instance, a []uint64) abiStatus {
 	for i, l := range logLevels {
 		if in.plugin.log.Enabled(in, l) {
-			return in.writeUint32(a[0], uint32(i)) //nolint:gosec // a few
+			return in.writeUint32(a[0], uint32(i)) // a small index
 		}
 	}
 	return in.writeUint32(a[0], uint32(len(logLevels)))
 }
 
-// foreign are functions that a build of Envoy may add. Here is the one that plugins use: to have the request routed anew.
+// callForeignFunction implements proxy_call_foreign_function, which calls
+// functions that a build of Envoy may add. Only clear_route_cache is supported,
+// which is the one that plugins use.
 func callForeignFunction(in *instance, a []uint64) abiStatus {
 	name := in.readBytes(a[0], a[1])
 	if string(name) == "clear_route_cache" {
@@ -228,7 +244,8 @@ func callForeignFunction(in *instance, a []uint64) abiStatus {
 	return statusNotFound
 }
 
-// readPairs reads a list of pairs.
+// decodePairs decodes a list of name-value pairs in the ABI's serialization. It
+// returns false if b is malformed.
 func decodePairs(b []byte) (list [][2]string, ok bool) {
 	if len(b) == 0 {
 		return nil, true
@@ -238,7 +255,7 @@ func decodePairs(b []byte) (list [][2]string, ok bool) {
 	}
 	n := uint64(binary.LittleEndian.Uint32(b))
 	lengths := b[4:]
-	if n*10 > uint64(len(lengths)) { // two lengths and two zeros each
+	if n*10 > uint64(len(lengths)) { // two lengths and two NULs per pair
 		return nil, false
 	}
 	rest := lengths[8*n:]

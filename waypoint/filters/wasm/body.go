@@ -11,25 +11,29 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// passage is a body on its way through the plugin.
+// A pluginBody streams a request or response body through a plugin. It reads
+// from source, and yields the bytes that the plugin has let continue.
 type pluginBody struct {
 	stream    *streamContext
 	direction int
 	source    filter.BodySource
-	limit     int                 // on held, in bytes
-	memory    *filter.Reservation // for held and out
-	// holdsHeaders is set while the headers wait for the plugin to release the body.
+	limit     int                 // maximum size of paused, in bytes
+	memory    *filter.Reservation // reserves paused and ready
+	// holdsHeaders is true while the headers wait for the plugin to release the
+	// body.
 	holdsHeaders bool
 
-	paused      []byte          // the plugin wants to see more first
-	pendingRead chan readResult // from who reads meanwhile; nil: nobody does
-	wake        <-chan struct{} // there is news of what is held; see side.wake
-	ready       []byte          // may go on
+	paused []byte // buffered until the plugin continues
+	// pendingRead receives the result of a background read of source. It is nil
+	// if no such read is in progress.
+	pendingRead chan readResult
+	wake        <-chan struct{} // see messageState.wake
+	ready       []byte          // released by the plugin, not yet read
 	trailers    *header.Fields
-	err         error // nil: there is more
+	err         error // nil until the body ends or fails
 
 	closeOnce sync.Once
-	closed    chan struct{} // closed when nobody wants the body any more
+	closed    chan struct{} // closed by Close
 }
 
 var _ filter.BodySource = (*pluginBody)(nil)
@@ -41,7 +45,7 @@ func newPluginBody(s *streamContext, direction int, from filter.BodySource) *plu
 	}
 }
 
-// Read implements [filter.Source].
+// Read implements [filter.BodySource].
 func (b *pluginBody) Read(p []byte) (int, error) {
 	for len(b.ready) == 0 {
 		if b.err != nil {
@@ -57,13 +61,16 @@ func (b *pluginBody) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// arrival is what a Read has given.
+// A readResult is the result of one read of the source body.
 type readResult struct {
 	chunk []byte
 	err   error
 }
 
-// wait waits for a piece. While the plugin holds something back, it may also let that go on before one comes: then b.out or b.over says so, and ok is false.
+// waitForChunk reads the next chunk, of up to size bytes, from the source.
+// While the plugin has paused the message, it may resume or end the message
+// before a chunk arrives. waitForChunk then updates b.ready or b.err and
+// returns false.
 func (b *pluginBody) waitForChunk(size int) (a readResult, ok bool) {
 	read := func() readResult {
 		chunk := make([]byte, min(size, message.LargeChunkSize))
@@ -91,7 +98,8 @@ func (b *pluginBody) waitForChunk(size int) (a readResult, ok bool) {
 	}
 }
 
-// hear looks at what the plugin has said since it saw the last piece.
+// applyPluginActions applies a resume or a local reply that the plugin has
+// requested since it saw the last chunk.
 func (b *pluginBody) applyPluginActions() {
 	s := b.stream
 	if !s.instance.lockIfHealthy() {
@@ -111,7 +119,8 @@ func (b *pluginBody) applyPluginActions() {
 	}
 }
 
-// next reads up to size bytes and passes them to the plugin.
+// processNextChunk reads up to size bytes from the source and passes them to
+// the plugin.
 func (b *pluginBody) processNextChunk(size int) {
 	a, ok := b.waitForChunk(size)
 	if !ok {
@@ -155,7 +164,9 @@ func (b *pluginBody) releasePaused() {
 	b.paused, b.holdsHeaders = nil, false
 }
 
-// show calls the plugin with what is held back and another piece, and with the trailers if these have come.
+// invokeBodyCallbacks calls the plugin with the paused bytes followed by chunk.
+// If last is true, it also passes any trailers. It returns an error if the body
+// must be aborted.
 func (b *pluginBody) invokeBodyCallbacks(chunk []byte, last bool) error {
 	s := b.stream
 	if !s.instance.lockIfHealthy() {
@@ -167,7 +178,9 @@ func (b *pluginBody) invokeBodyCallbacks(chunk []byte, last bool) error {
 		return callout.ErrAborted
 	}
 	d := &s.messages[b.direction]
-	if d.resumed { // since the last piece: that is for what was held back then, and not for this one
+	// A resume since the last chunk applies to the bytes that were paused then,
+	// and not to this chunk.
+	if d.resumed {
 		b.releasePaused()
 		d.resumed = false
 	}
@@ -179,7 +192,7 @@ func (b *pluginBody) invokeBodyCallbacks(chunk []byte, last bool) error {
 	defer func() { d.body, d.trailers, d.resumed = nil, nil, false }()
 	hasTrailers := last && b.trailers.Len() > 0
 	if last {
-		d.trailers = b.trailers // the plugin may add some
+		d.trailers = b.trailers // the plugin may add trailers
 	}
 	paused, err := s.invokeCallback(b.direction, messageCallbacks[b.direction].body, uint64(len(b.paused)),
 		last && !hasTrailers)
@@ -215,7 +228,10 @@ func (b *pluginBody) invokeBodyCallbacks(chunk []byte, last bool) error {
 	return nil
 }
 
-// failed is what ends the body when the plugin has failed; nil: what is held back goes on, and so does the rest.
+// handleFailure applies the failure policy after the plugin has failed with
+// err. It returns the error that aborts the body. If the plugin fails open, it
+// releases the paused bytes and returns nil, and the rest of the body bypasses
+// the plugin.
 func (b *pluginBody) handleFailure(err error) error {
 	if r := b.stream.failureReply(err); r != nil {
 		return r
@@ -224,10 +240,10 @@ func (b *pluginBody) handleFailure(err error) error {
 	return nil
 }
 
-// Buffered implements [filter.Source].
+// Buffered implements [filter.BodySource].
 func (b *pluginBody) Buffered() (n int, complete bool) { return len(b.ready), b.err == io.EOF }
 
-// Trailer implements [filter.Source].
+// Trailer implements [filter.BodySource].
 func (b *pluginBody) Trailer() *header.Fields {
 	if b.trailers != nil && b.trailers.Len() == 0 {
 		return nil
@@ -235,7 +251,7 @@ func (b *pluginBody) Trailer() *header.Fields {
 	return b.trailers
 }
 
-// Close implements [filter.Source].
+// Close implements [filter.BodySource].
 func (b *pluginBody) Close() {
 	b.closeOnce.Do(func() { close(b.closed) })
 	b.source.Close()

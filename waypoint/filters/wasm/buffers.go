@@ -1,6 +1,6 @@
 package wasm
 
-// Buffers, in the numbering of the ABI.
+// These are the buffer types of the Proxy-Wasm ABI.
 const (
 	bufferRequestBody  = 0
 	bufferResponseBody = 1
@@ -11,7 +11,9 @@ const (
 	bufferCallData     = 8
 )
 
-// bufferOf finds a buffer, which only a body's may be changed; nil: it is not there now.
+// findBuffer returns the buffer of the given type, or nil if it is not
+// available in the current callback. body is true for a request or response
+// body, the only buffers that a plugin may modify.
 func findBuffer(in *instance, bufferType uint64) (b *[]byte, body bool) {
 	switch bufferType {
 	case bufferRequestBody, bufferResponseBody:
@@ -44,7 +46,7 @@ func getBufferBytes(in *instance, a []uint64) abiStatus {
 	}
 	length = min(length, uint64(len(*b))-start)
 	if length == 0 {
-		return statusOK // and nothing is written, as in Envoy
+		return statusOK // as in Envoy, no result is written
 	}
 	return copyToPlugin(in, (*b)[start:start+length], a[3], a[4])
 }
@@ -54,13 +56,14 @@ func getBufferStatus(in *instance, a []uint64) abiStatus {
 	if b == nil {
 		return statusNotFound
 	}
-	if in.writeUint32(a[1], uint32(len(*b))) != statusOK { //nolint:gosec // bodies are bounded
+	if in.writeUint32(a[1], uint32(len(*b))) != statusOK { // body sizes are limited
 		return statusInvalidMemoryAccess
 	}
 	return in.writeUint32(a[2], 0)
 }
 
-// setBuffer changes a body: at its beginning so many bytes are replaced, at its end more are added.
+// setBufferBytes implements proxy_set_buffer_bytes. A plugin can replace a
+// prefix of a body or append to it. Changes at any other offset are rejected.
 func setBufferBytes(in *instance, a []uint64) abiStatus {
 	b, body := findBuffer(in, a[0])
 	data := in.readBytes(a[3], a[4])

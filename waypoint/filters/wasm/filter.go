@@ -2,20 +2,20 @@
 // EnvoyFilter attaches to a waypoint.
 //
 // It fetches a module as Istio's agent does (package fetch), adds limits to its
-// code (package meter), and runs it on wazero with Proxy-Wasm ABI 0.1.0 to 0.2.1.
-// The image oci://gowaypoint.invalid/NAME selects a Go filter that is compiled
-// into the binary instead (package extension).
+// code (package meter), and runs it on wazero with Proxy-Wasm ABI 0.1.0 to
+// 0.2.1. The image oci://gowaypoint.invalid/NAME selects a Go filter that is
+// compiled into the binary instead (package extension).
 //
 // Modules are fetched, compiled and started in the background. Meanwhile, the
 // filter reports a [filter.Pending], and its chain keeps its previous version.
 // If a plugin cannot be loaded or traps, its failure policy applies. If it
-// exceeds one of the proxy's limits, the request fails regardless of the policy.
-// Network plugins do not run, and reject connections unless they are FAIL_OPEN.
+// exceeds one of the proxy's limits, the request fails regardless of the
+// policy. Network plugins do not run, and reject connections unless they are
+// FAIL_OPEN.
 //
-// The filter responds with 503 and the details wasm_fail_stream, wasm_close_stream
-// or overload. It writes the counters wasm.failed and wasmcustom.*.
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// The filter responds with 503 and the details wasm_fail_stream,
+// wasm_close_stream or overload. It writes the counters wasm.failed and
+// wasmcustom.*.
 package wasm
 
 import (
@@ -37,7 +37,7 @@ import (
 	wasmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/wasm/v3"
 )
 
-// HTTP returns the compiler of HTTP plugins.
+// HTTP returns the compiler for HTTP Wasm plugins.
 func HTTP(o Options) filter.Compiler[filter.HTTP] { return newHost(o).compiler() }
 
 func (h *host) compiler() filter.Compiler[filter.HTTP] {
@@ -65,7 +65,9 @@ func (h *host) compiler() filter.Compiler[filter.HTTP] {
 	}
 }
 
-// compile makes the filter of a plugin.
+// compile returns the filter for the plugin configuration c. It returns a
+// *waitError while the module is being fetched or the plugin is starting, and
+// if either has failed.
 func (h *host) compile(name string, c *wasmv3.PluginConfig) (filter.HTTP, error) {
 	if builtIn, ok := extensionName(c); ok {
 		return h.compileExtension(name, builtIn, c)
@@ -75,7 +77,7 @@ func (h *host) compile(name string, c *wasmv3.PluginConfig) (filter.HTTP, error)
 		return nil, err
 	}
 	key := name + "\x00" + string(config)
-	// A running plugin does not depend on its file or registry any more.
+	// A running plugin no longer depends on its file or registry.
 	if f := h.filters.Find(key); f != nil {
 		return f, nil
 	}
@@ -112,37 +114,44 @@ func (h *host) compile(name string, c *wasmv3.PluginConfig) (filter.HTTP, error)
 		return h.filters.GetOrCreate(key, func() (*httpFilter, error) { return running, nil })
 	}
 	if waitErr, ok := errors.AsType[*waitError](err); ok {
-		// The module stays loaded for as long as the chain waits for the plugin.
+		// The module stays loaded for as long as the chain waits for the
+		// plugin.
 		over := waitErr.pending.IsDone
 		waitErr.pending.IsDone = func() bool { return over() || pending.IsDone() }
 	}
 	return nil, err
 }
 
-// httpFilter is a plugin's place in chains.
+// httpFilter is the HTTP filter that runs a plugin. Filter chains with the same
+// plugin configuration share it.
 type httpFilter struct {
 	filter.Named
 	plugin   *plugin
 	failOpen bool
-	// loading keeps the module known for as long as it is used: another configuration of the plugin needs no registry.
+	// moduleLoad keeps the module cached while the filter is in use, so that a
+	// new configuration of the plugin does not need the registry.
 	moduleLoad *moduleLoad
 	startup    *startup
 }
 
-// Notes are the functions that the plugin has called in vain.
+// Notes lists the unimplemented host functions that the plugin has called.
 func (f *httpFilter) Notes() []string { return f.plugin.module.notes() }
 
-// Pending implements what [filter.Pending] says: the notes have changed when the plugin has missed another function.
+// Pending returns a [filter.Pending] that completes when the plugin calls
+// another unimplemented host function. The configuration is then compiled
+// again, which reports the new notes.
 func (f *httpFilter) Pending() *filter.Pending {
 	m := f.plugin.module
 	known := m.unimplementedCount.Load()
 	return &filter.Pending{Description: "nothing", IsDone: func() bool { return m.unimplementedCount.Load() != known }}
 }
 
-// here begins the image of a plugin that is a filter of the program's own. No such host exists, ever (RFC 6761).
+// extensionImagePrefix starts the image URL of a plugin that is a Go filter
+// compiled into the binary. The host name can never exist (RFC 6761).
 const extensionImagePrefix = "oci://gowaypoint.invalid/"
 
-// extensionOf returns the name of the extension that a plugin asks for. ok: it asks for one.
+// extensionName returns the name of the compiled-in extension that the plugin's
+// image URL selects. It returns false if the URL refers to a Wasm module.
 func extensionName(plugin *wasmv3.PluginConfig) (name string, ok bool) {
 	name, ok = strings.CutPrefix(plugin.GetVmConfig().GetCode().GetRemote().GetHttpUri().GetUri(), extensionImagePrefix)
 	name, _, _ = strings.Cut(name, "@")
@@ -150,7 +159,8 @@ func extensionName(plugin *wasmv3.PluginConfig) (name string, ok bool) {
 	return name, ok
 }
 
-// extension makes the filter of an extension.
+// compileExtension returns the filter for the compiled-in extension with the
+// given name, configured by plugin.
 func (h *host) compileExtension(name, extension string, plugin *wasmv3.PluginConfig) (filter.HTTP, error) {
 	config := &wrapperspb.StringValue{}
 	if c := plugin.GetConfiguration(); c != nil {
@@ -161,8 +171,8 @@ func (h *host) compileExtension(name, extension string, plugin *wasmv3.PluginCon
 	var names []string
 	for _, e := range h.Extensions {
 		if e.Name() == extension {
-			// The key omits the resource version, so that only a change of pluginConfig
-			// resets the filter's state.
+			// The key omits the resource version, so that only a change of
+			// pluginConfig resets the filter's state.
 			key := startupKey{
 				config: strings.Join([]string{name, plugin.GetName(), extension, config.GetValue()}, "\x00"),
 			}
@@ -190,7 +200,8 @@ func (h *host) compileExtension(name, extension string, plugin *wasmv3.PluginCon
 	return nil, fmt.Errorf("unknown extension %q: this binary includes %s", extension, strings.Join(names, ", "))
 }
 
-// Network returns the compiler of network plugins, which do not run here.
+// Network returns the compiler for network Wasm plugins. These plugins do not
+// run, so the compiler returns an error unless the failure policy is FAIL_OPEN.
 func Network() filter.Compiler[filter.Network] {
 	return filter.Compiler[filter.Network]{
 		New: func(name string, config proto.Message) (filter.Network, error) {
@@ -209,19 +220,20 @@ func Network() filter.Compiler[filter.Network] {
 	}
 }
 
-// called is the plugin's name for people.
+// displayName returns the plugin's name for logs and error messages.
 func displayName(name string, plugin *wasmv3.PluginConfig) string {
-	name, _, _ = strings.Cut(cmp.Or(plugin.GetName(), name), "~") // behind it istiod says of what kind the manifest was
+	// istiod appends the resource kind.
+	name, _, _ = strings.Cut(cmp.Or(plugin.GetName(), name), "~")
 	return name
 }
 
 func failsOpen(plugin *wasmv3.PluginConfig) bool {
 	return plugin.GetFailurePolicy() == wasmv3.FailurePolicy_FAIL_OPEN ||
 		plugin.GetFailurePolicy() == wasmv3.FailurePolicy_UNSPECIFIED &&
-			plugin.GetFailOpen() //nolint:staticcheck // deprecated, and what older ones of istiod send
+			plugin.GetFailOpen() //nolint:staticcheck // deprecated, but older istiod sends it
 }
 
-// absent is a plugin that all pass without.
+// A skippedPlugin is a no-op filter that replaces a plugin that does not run.
 type skippedPlugin struct {
 	filter.Noop
 	pending *filter.Pending

@@ -13,7 +13,8 @@ import (
 	wasmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/wasm/v3"
 )
 
-// Only a plugin that says FAIL_OPEN lets anybody pass without it, and it is named either way.
+// TestFailurePolicy verifies that traffic bypasses an unavailable plugin only
+// with FAIL_OPEN, and that the error or the note names the plugin.
 func TestFailurePolicy(t *testing.T) {
 	for _, c := range []struct {
 		plugin *wasmv3.PluginConfig
@@ -26,10 +27,10 @@ func TestFailurePolicy(t *testing.T) {
 		{&wasmv3.PluginConfig{Name: "p", FailurePolicy: wasmv3.FailurePolicy_FAIL_OPEN}, true},
 		{
 			&wasmv3.PluginConfig{Name: "p", FailOpen: true}, true,
-		}, //nolint:staticcheck // deprecated, and still sent
+		}, //nolint:staticcheck // deprecated, but still sent
 		{
 			&wasmv3.PluginConfig{Name: "p", FailOpen: true, FailurePolicy: wasmv3.FailurePolicy_FAIL_CLOSED}, false,
-		}, //nolint:staticcheck // likewise
+		}, //nolint:staticcheck // deprecated, but still sent
 	} {
 		name := c.plugin.GetName()
 		if name == "" {

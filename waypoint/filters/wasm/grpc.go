@@ -20,41 +20,50 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 )
 
-// dialogue is a gRPC call of a plugin's that is under way. The instance knows it until it ends, or the plugin takes it back: then nothing more is told of it.
+// A grpcCallState is the state of a plugin's gRPC call in flight. The instance
+// tracks the call until it ends or the plugin cancels it. After that, no more
+// events are delivered for the call.
 type grpcCallState struct {
 	cancel      context.CancelFunc
-	sendQueue   chan grpcSendItem // of a stream; nil: the only message has been sent
+	sendQueue   chan grpcSendItem // nil for a unary call
 	unsentBytes atomic.Int64
-	memory      *filter.Reservation // for unsent
+	memory      *filter.Reservation // reserves unsentBytes
 }
 
-// said is what a plugin sends on a stream: a message, the end, or both.
+// A grpcSendItem is a message that a plugin sends on a gRPC stream, the end of
+// the stream, or both.
 type grpcSendItem struct {
-	message   proto.Message // nil: none
+	message   proto.Message // nil if the item only ends the stream
 	length    int64
 	endStream bool
 }
 
-// What a stream may hold of messages that the service does not take yet.
+// These constants limit the messages that are queued on a gRPC stream because
+// the service has not accepted them yet.
 const (
 	maxUnsentMessages = 1000
 	maxUnsentBytes    = 4 << 20
 )
 
-// raw is a message as it came. It is passed on as it is: to us its fields are unknown, and these are kept.
+// opaqueMessage wraps the serialized message b so that it can be sent
+// unchanged. All its fields are parsed as unknown fields, which protobuf
+// preserves.
 func opaqueMessage(b []byte) (proto.Message, error) {
 	m := &emptypb.Empty{}
 	return m, proto.Unmarshal(b, m)
 }
 
-// receive is the reverse: the bytes of the message that read gets from the service.
+// receiveOpaque calls read to receive a message from the service, and returns
+// the message in serialized form.
 func receiveOpaque(read func(proto.Message) error) ([]byte, error) {
 	m := &emptypb.Empty{}
 	err := read(m)
 	return m.ProtoReflect().GetUnknown(), err
 }
 
-// target reads whom a plugin calls, and how: the service is a GrpcService, or the name of a cluster.
+// parseGRPCTarget returns the service and the method of a plugin's gRPC call
+// from the arguments a. The plugin passes the service as a serialized
+// GrpcService or as a cluster name.
 func parseGRPCTarget(in *instance, a []uint64) (to *rpc.Service, method string, _ abiStatus) {
 	service := in.readBytes(a[0], a[1])
 	g := &corev3.GrpcService{}
@@ -82,7 +91,7 @@ func parseGRPCTarget(in *instance, a []uint64) (to *rpc.Service, method string, 
 		"/" + string(in.readBytes(a[2], a[3])) + "/" + string(in.readBytes(a[4], a[5])), statusOK
 }
 
-// grpcCall is proxy_grpc_call, with one message and one answer.
+// grpcCall implements proxy_grpc_call, which makes a unary gRPC call.
 func grpcCall(in *instance, a []uint64) abiStatus {
 	service, method, got := parseGRPCTarget(in, a)
 	if got != statusOK {
@@ -106,21 +115,22 @@ func grpcCall(in *instance, a []uint64) abiStatus {
 		})
 }
 
-// ended is how a call has ended that brings nothing more.
+// grpcEndResult returns the final status of a gRPC call that ended with err.
 func grpcEndResult(ctx context.Context, err error) *callResult {
 	var status *rpc.StatusError
 	switch {
 	case err == io.EOF:
 		return &callResult{}
 	case errors.As(err, &status):
-		return &callResult{status: uint32(status.Code), statusMessage: status.Message} //nolint:gosec // a few
+		// gRPC status codes are small.
+		return &callResult{status: uint32(status.Code), statusMessage: status.Message}
 	case ctx.Err() != nil:
 		return &callResult{status: 4, statusMessage: err.Error()}
 	}
 	return &callResult{status: 14, statusMessage: err.Error()}
 }
 
-// grpcStream is proxy_grpc_stream.
+// grpcStream implements proxy_grpc_stream, which opens a gRPC stream.
 func grpcStream(in *instance, a []uint64) abiStatus {
 	service, method, got := parseGRPCTarget(in, a)
 	if got != statusOK {
@@ -134,7 +144,8 @@ func grpcStream(in *instance, a []uint64) abiStatus {
 	})
 }
 
-// converse sends what the plugin says on a stream, until that ends.
+// runGRPCStream opens a gRPC stream and sends the messages that the plugin
+// queues in d, until the stream ends.
 func (in *instance) runGRPCStream(
 	ctx context.Context, service *rpc.Service, method string, token uint64, d *grpcCallState,
 ) {
@@ -150,25 +161,28 @@ func (in *instance) runGRPCStream(
 		in.receiveGRPCStream(ctx, stream, token)
 	}()
 	defer stream.Close()
-	defer d.cancel() // first, so that the end of a stream does not count against its endpoint
+	// Cancel before closing, so that the end of the stream does not count as a
+	// failure of its endpoint.
+	defer d.cancel()
 	for {
 		select {
 		case <-done:
 			return
 		case s := <-d.sendQueue:
 			if s.message != nil {
-				_ = stream.Send(s.message) // what goes wrong shows to listen
+				_ = stream.Send(s.message) // receiveGRPCStream reports errors
 				d.unsentBytes.Add(-s.length)
 				d.memory.Grow(-int(s.length))
 			}
 			if s.endStream {
-				_ = stream.CloseSend() // likewise
+				_ = stream.CloseSend() // receiveGRPCStream reports errors
 			}
 		}
 	}
 }
 
-// listen tells the plugin what comes on a stream.
+// receiveGRPCStream delivers the metadata, the messages and the final status of
+// the gRPC stream s to the plugin.
 func (in *instance) receiveGRPCStream(ctx context.Context, s *rpc.Stream, token uint64) {
 	head, err := s.Head()
 	if err == nil {
@@ -181,13 +195,15 @@ func (in *instance) receiveGRPCStream(ctx context.Context, s *rpc.Stream, token 
 		}
 	}
 	end := grpcEndResult(ctx, err)
-	end.trailers = cmp.Or(s.Trailer(), &header.Fields{}) // a stream that is refused or cut off has none
+	end.trailers = cmp.Or(s.Trailer(), &header.Fields{}) // a rejected or reset stream has none
 	in.deliverGRPCEvent(token, false, end, onGRPCTrailingMetadata,
-		uint64(end.trailers.Len())) //nolint:gosec // never negative
+		uint64(end.trailers.Len())) // never negative
 	in.deliverGRPCClose(token, end)
 }
 
-// hear tells the plugin of something in a call that it has not taken back, with the number that goes with the event. last: it hears no more of it.
+// deliverGRPCEvent calls the plugin's callback e for the gRPC call with the
+// given token, unless the plugin has canceled the call. n is the callback's
+// last argument. If last is true, no further events are delivered for the call.
 func (in *instance) deliverGRPCEvent(token uint64, last bool, a *callResult, e pluginCallback, n uint64) {
 	in.invokeRoot(func() bool {
 		d := in.grpcCalls[token]
@@ -202,7 +218,8 @@ func (in *instance) deliverGRPCClose(token uint64, a *callResult) {
 	in.deliverGRPCEvent(token, true, a, onGRPCClose, uint64(a.status))
 }
 
-// say queues a message or the end of the stream.
+// enqueueSend queues a message or the end of the stream. It fails the current
+// request if the queue is over its limits.
 func (d *grpcCallState) enqueueSend(in *instance, s grpcSendItem) abiStatus {
 	// Only the plugin adds to the queue, so it cannot fill up after this check.
 	if len(d.sendQueue) == cap(d.sendQueue) || d.unsentBytes.Load()+s.length > maxUnsentBytes ||

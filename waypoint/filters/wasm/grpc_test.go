@@ -12,7 +12,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-// withoutServices returns one cluster, "a", whose gRPC server knows no method.
+// emptyGRPCCluster returns a cluster manager with one cluster, "a", whose gRPC
+// server implements no methods.
 func emptyGRPCCluster(t *testing.T) *cluster.Manager {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -20,7 +21,7 @@ func emptyGRPCCluster(t *testing.T) *cluster.Manager {
 		t.Fatal(err)
 	}
 	server := grpc.NewServer()
-	go func() { _ = server.Serve(l) }() // ends with Stop
+	go func() { _ = server.Serve(l) }() // returns after Stop
 	t.Cleanup(server.Stop)
 	m := cluster.NewManager(cluster.Options{})
 	t.Cleanup(m.Close)
@@ -40,13 +41,17 @@ func emptyGRPCCluster(t *testing.T) *cluster.Manager {
 	return m
 }
 
-// A service that refuses a call has its status in its head, and sends no trailers. The call ends, and nothing is left of it.
+// TestRejectedGRPCCallsAreCleanedUp verifies that a gRPC call ends and leaves
+// no state behind if the service rejects it. Such a response has its status in
+// the headers and no trailers.
 func TestRejectedGRPCCallsAreCleanedUp(t *testing.T) {
 	for name, call := range map[string]func(*instance, []uint64) abiStatus{"call": grpcCall, "stream": grpcStream} {
 		f := minimalPlugin(t, "a", nil)
 		f.plugin.host.Clusters = emptyGRPCCluster(t)
 		in := lockOnlyInstance(t, f)
-		got := call(in, []uint64{0, 1, 0, 1, 0, 1, 0, 0, 8, 0, 0, 8}) // cluster, service and method are "a"; the token goes to 8
+		// The cluster, the service and the method are all "a". The token is
+		// written to address 8.
+		got := call(in, []uint64{0, 1, 0, 1, 0, 1, 0, 0, 8, 0, 0, 8})
 		in.unlock()
 		if got != statusOK {
 			t.Fatalf("%s: status %d", name, got)

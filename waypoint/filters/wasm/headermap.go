@@ -8,7 +8,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
-// Maps of headers, in the numbering of the ABI.
+// These are the header map types of the Proxy-Wasm ABI.
 const (
 	mapRequestHeaders = iota
 	mapRequestTrailers
@@ -21,7 +21,9 @@ const (
 	numHeaderMaps
 )
 
-// mapOf finds a map, whose Fields are nil if it is not there now. fixed: it can be read only.
+// findHeaderMap returns the header map of the given type. m.Fields is nil if
+// the map is not available in the current callback. readOnly is true if the
+// plugin may not modify the map.
 func findHeaderMap(in *instance, mapType uint64) (m callout.HeaderView, readOnly bool) {
 	switch s := in.currentStream; {
 	case mapType == mapCallHeaders, mapType == mapGRPCInitialMetadata:
@@ -43,13 +45,15 @@ func findHeaderMap(in *instance, mapType uint64) (m callout.HeaderView, readOnly
 	}
 }
 
-// changed is for functions that change a map. false: it cannot be changed.
+// mutableHeaderMap returns the header map of the given type for a host function
+// that modifies it. It returns false if the map is unavailable or read-only.
+// For request headers, it also clears the cached route.
 func mutableHeaderMap(in *instance, mapType uint64) (callout.HeaderView, bool) {
 	m, readOnly := findHeaderMap(in, mapType)
 	if readOnly || m.Fields == nil {
 		return m, false
 	}
-	in.chargeWork(m.Fields.Len()) // each change looks at all lines
+	in.chargeWork(m.Fields.Len()) // each change scans all headers
 	if s := in.currentStream; mapType == mapRequestHeaders && s.ownsExchange {
 		s.x.ClearRoute()
 	}
@@ -89,7 +93,7 @@ func getHeaderMapSize(in *instance, a []uint64) abiStatus {
 	}
 	size := 0
 	m.Lines(func(name, value string) { size += len(name) + len(value) })
-	return in.writeUint32(a[1], uint32(size)) //nolint:gosec // heads are bounded
+	return in.writeUint32(a[1], uint32(size)) // header sizes are limited
 }
 
 func setHeaderPairs(in *instance, a []uint64) abiStatus {
@@ -101,7 +105,7 @@ func setHeaderPairs(in *instance, a []uint64) abiStatus {
 	if !ok {
 		return statusBadArgument
 	}
-	if !in.reserveAddedBytes(int(a[2])) { //nolint:gosec // It has 32 bits.
+	if !in.reserveAddedBytes(int(a[2])) { // a 32-bit argument
 		return statusInternalFailure
 	}
 	length, had := m.Fields.First(header.ContentLength)
@@ -111,7 +115,7 @@ func setHeaderPairs(in *instance, a []uint64) abiStatus {
 	for _, p := range list {
 		if name := strings.ToLower(p[0]); name != "content-length" {
 			m.Set(name, p[1], true)
-		} else if had && p[1] == length { // the plugin has only looked at it
+		} else if had && p[1] == length { // the plugin left it unchanged
 			m.Fields.Set(header.ContentLength, length)
 		}
 	}
@@ -121,7 +125,10 @@ func setHeaderPairs(in *instance, a []uint64) abiStatus {
 func addHeaderValue(in *instance, a []uint64) abiStatus     { return setHeaderValue(in, a, true) }
 func replaceHeaderValue(in *instance, a []uint64) abiStatus { return setHeaderValue(in, a, false) }
 
-// changeValue puts a line into a map. Lines that belong to the connection are the proxy's own: it passes over them, and a body whose length a plugin sets goes without one.
+// setHeaderValue adds a header to a header map if add is true, and otherwise
+// replaces it. Connection-level headers belong to the proxy and are ignored. If
+// the plugin sets content-length, the header is removed and the body is sent
+// without a length.
 func setHeaderValue(in *instance, a []uint64, add bool) abiStatus {
 	name, value := strings.ToLower(string(in.readBytes(a[1], a[2]))), string(in.readBytes(a[3], a[4]))
 	m, ok := mutableHeaderMap(in, a[0])

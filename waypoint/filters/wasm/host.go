@@ -15,48 +15,53 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 )
 
-// Options are what plugins take from the program.
+// Options holds the parts of the proxy that plugins depend on.
 type Options struct {
-	// Extensions are the filters that are compiled in.
+	// Extensions lists the Go filters that are compiled into the binary.
 	Extensions []extend.Extension
-	// RateLimits provides the built-in extension "ratelimit", unless Extensions has
-	// one of that name. It may be nil.
+	// RateLimits provides the built-in extension "ratelimit", unless Extensions
+	// has an extension with that name. It may be nil.
 	RateLimits *callerlimit.Registry
 	Stats      *metrics.Stats
-	// Clusters are for calls; nil: there are none.
+	// Clusters provides the clusters for the plugins' HTTP and gRPC calls. If
+	// it is nil, all such calls fail.
 	Clusters *cluster.Manager
-	// CEL finds what get_property asks for; nil: nothing.
+	// CEL resolves the attributes that plugins read with proxy_get_property. If
+	// it is nil, those attributes are not found.
 	CEL *cel.Env
-	// Secrets has the pull secrets of images.
+	// Secrets holds the pull secrets of the plugins' images.
 	Secrets *Secrets
-	// Fetch gets modules.
+	// Fetcher downloads modules. If it is nil, a default Fetcher is used.
 	Fetcher *fetch.Fetcher
-	// MemoryLimit returns the current memory limit of the process in bytes. If it
-	// is nil or returns 0, a limit of 1 GiB is assumed.
+	// MemoryLimit returns the current memory limit of the process in bytes. If
+	// it is nil or returns 0, a limit of 1 GiB is assumed.
 	MemoryLimit func() int64
-	// Budget limits the memory of the plugins' calls. If it is nil, there is no limit.
+	// Budget limits the memory of the plugins' calls. If it is nil, there is no
+	// limit.
 	Budget *h2.Budget
-	// Offline: nothing is fetched, and plugins count as being there.
+	// If Offline is true, no modules are fetched, and each Wasm plugin compiles
+	// to a no-op filter as if it had loaded.
 	Offline bool
-	// Changed is called, from any goroutine, when a filter that waited for its module is to be compiled again. nil: nobody does that.
+	// OnChange, if non-nil, is called from any goroutine when a filter that was
+	// waiting for its module must be compiled again.
 	OnChange func()
-	// Log is theirs. nil: silence.
+	// Log receives the plugins' log messages. If it is nil, they are discarded.
 	Log *slog.Logger
 }
 
-// host is what all plugins of a program have in common.
+// A host holds the state that all plugins of a proxy share.
 type host struct {
 	Options
-	modules       filter.WeakCache[string, moduleLoad] // by their source; each is fetched once
+	modules       filter.WeakCache[string, moduleLoad] // by source, so each is fetched once
 	sharedData    sharedStore
 	customMetrics metricRegistry
-	retryDelay    time.Duration // before a module is fetched again that could not be had
+	retryDelay    time.Duration // initial delay before retrying a fetch
 
 	memory *memoryPool
 
 	filters       filter.WeakCache[string, httpFilter] // running plugins, by name and configuration
 	startups      filter.WeakCache[startupKey, startup]
-	startingCount atomic.Int32 // how many startups are in their first attempt
+	startingCount atomic.Int32 // startups in their first attempt
 }
 
 func newHost(o Options) *host {
@@ -74,6 +79,6 @@ func newHost(o Options) *host {
 
 func (h *host) notifyChange() {
 	if h.OnChange != nil {
-		go h.OnChange() // the caller may hold what that needs
+		go h.OnChange() // the caller may hold a lock that it needs
 	}
 }

@@ -14,13 +14,14 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 )
 
-// The functions that a tiny plugin imports.
+// These are the indexes of the functions that minimalPlugin imports.
 const (
-	importAddHeader = iota // map, name, its length, value, its length
-	importGetRandom        // where to, how many
+	importAddHeader = iota // map, name, name length, value, value length
+	importGetRandom        // address, length
 )
 
-// calls is the code that calls one of them with numbers below 8,192, and drops the result.
+// hostCallCode returns Wasm code that calls an imported function and drops the
+// result. The arguments must be below 8,192.
 func hostCallCode(function byte, args ...int) (code []byte) {
 	for _, a := range args {
 		code = append(code, 0x41, byte(a&0x7f|0x80), byte(a>>7))
@@ -32,7 +33,8 @@ func infiniteLoopCode(code []byte) []byte {
 	return slices.Concat([]byte{0x03, 0x40}, code, []byte{0x0c, 0, 0x0b})
 }
 
-// tiny returns a plugin that runs the code for each request, and whose memory begins with data.
+// minimalPlugin returns a plugin that runs code for each request. Its memory
+// starts with data.
 func minimalPlugin(t *testing.T, data string, code []byte) *httpFilter {
 	t.Helper()
 	sized := func(s string) string { return string(binary.AppendUvarint(nil, uint64(len(s)))) + s }
@@ -58,7 +60,9 @@ func minimalPlugin(t *testing.T, data string, code []byte) *httpFilter {
 	return f.(*httpFilter)
 }
 
-// A loop that makes the proxy keep more and more ends with its request, like one that only computes.
+// TestHostCallLoopsAreLimited verifies that an infinite loop of host calls,
+// which would make the proxy retain ever more memory, fails its request like a
+// loop that only computes.
 func TestHostCallLoopsAreLimited(t *testing.T) {
 	for name, code := range map[string][]byte{
 		"long headers":  hostCallCode(importAddHeader, mapRequestHeaders, 0, 1, 0, 8000),
@@ -75,7 +79,9 @@ func TestHostCallLoopsAreLimited(t *testing.T) {
 	}
 }
 
-// The bound is for each call: a plugin that does much for every request goes on.
+// TestHostWorkLimitIsPerCallback verifies that the limit on host work is reset
+// for each callback, so that a plugin that does much work for every request
+// keeps running.
 func TestHostWorkLimitIsPerCallback(t *testing.T) {
 	f := minimalPlugin(t, "", hostCallCode(importGetRandom, 0, 8000))
 	for i := range 2 * maxHostWork / 8000 {
@@ -87,7 +93,9 @@ func TestHostWorkLimitIsPerCallback(t *testing.T) {
 	}
 }
 
-// Plugins make nonces and ids of sessions: no two instances draw the same.
+// TestRandomBytesDifferBetweenInstances verifies that two instances get
+// different random bytes, because plugins generate nonces and session IDs from
+// them.
 func TestRandomBytesDifferBetweenInstances(t *testing.T) {
 	draw := func() string {
 		f := minimalPlugin(t, "", hostCallCode(importGetRandom, 0, 16))
@@ -100,7 +108,8 @@ func TestRandomBytesDifferBetweenInstances(t *testing.T) {
 	}
 }
 
-// A line break gets into no head by the name of its host, either.
+// TestLineBreakInHostIsRejected verifies that a plugin cannot inject a line
+// break into the headers through the host header.
 func TestLineBreakInHostIsRejected(t *testing.T) {
 	x := filtertest.New("GET", "/")
 	minimalPlugin(t, "hosta\r\nb", hostCallCode(importAddHeader, mapRequestHeaders, 0, 4, 4, 4)).Request(x)
@@ -109,7 +118,8 @@ func TestLineBreakInHostIsRejected(t *testing.T) {
 	}
 }
 
-// Bytes that the plugin does not have are refused before a function sees them.
+// TestOutOfBoundsArgumentsAreRejected verifies that a byte range outside the
+// plugin's memory is rejected before a host function runs.
 func TestOutOfBoundsArgumentsAreRejected(t *testing.T) {
 	in := lockOnlyInstance(t, minimalPlugin(t, "", nil))
 	defer in.unlock()

@@ -16,26 +16,33 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/rpc"
 )
 
-// Bounds of a plugin's calls: how many may be under way, and for how long if it does not say.
+// maxConcurrentCalls limits the HTTP and gRPC calls that a plugin has in
+// flight. defaultCallTimeout applies to a call for which the plugin sets no
+// timeout.
 const (
 	maxConcurrentCalls = 1000
 	defaultCallTimeout = 15 * time.Second
 )
 
-// minCallBody is the size of a call's response that is accepted even if the
-// request's buffer limit is lower.
+// minCallBodyLimit is the lower bound of the size limit for the response body
+// of a plugin's HTTP call, in bytes. It applies even if the request's buffer
+// limit is lower.
 const minCallBodyLimit = 4 << 20
 
-// answer is what a call has brought.
+// A callResult is the response or the failure of an HTTP or gRPC call that a
+// plugin has made.
 type callResult struct {
-	head          *message.Head // nil: there is none
-	trailers      *header.Fields
-	body          []byte
-	status        uint32 // proxy_get_status: that of gRPC, or why the call has failed
+	head     *message.Head // nil if there are no headers
+	trailers *header.Fields
+	body     []byte
+	// status and statusMessage are returned by proxy_get_status. They hold the
+	// gRPC status, or the reason why the call failed.
+	status        uint32
 	statusMessage string
 }
 
-// brought is what the plugin is being told of: nothing, perhaps.
+// currentResult returns the call result that is being delivered to the plugin,
+// or the zero value if there is none.
 func (in *instance) currentResult() callResult { return *cmp.Or(in.callResult, &callResult{}) }
 
 func getCallStatus(in *instance, a []uint64) abiStatus {
@@ -46,9 +53,10 @@ func getCallStatus(in *instance, a []uint64) abiStatus {
 	return copyToPlugin(in, now.statusMessage, a[1], a[2])
 }
 
-// start runs call on a new goroutine, and writes its token to tokenAt. The call
-// is canceled after limit, unless that is 0. size is the number of bytes that it
-// holds. d is set for a gRPC call, which the plugin can cancel.
+// startCall runs call on a new goroutine, and writes the call's token to the
+// address tokenAt. The call is canceled after limit, unless limit is 0. size
+// bytes are reserved from the budget while it runs. d is non-nil for a gRPC
+// call, which the plugin can cancel.
 func (in *instance) startCall(
 	d *grpcCallState, limit time.Duration, size int, tokenAt uint64, call func(ctx context.Context, token uint64),
 ) abiStatus {
@@ -83,16 +91,19 @@ func (in *instance) startCall(
 	return statusOK
 }
 
-// limitOf is how long a call with one answer may take.
+// callTimeout returns the timeout of an HTTP or unary gRPC call. It returns
+// defaultCallTimeout if millis is 0.
 func callTimeout(millis uint64) time.Duration {
-	return cmp.Or(time.Duration(millis)*time.Millisecond, defaultCallTimeout) //nolint:gosec // it has 32 bits
+	return cmp.Or(time.Duration(millis)*time.Millisecond, defaultCallTimeout) // a 32-bit argument
 }
 
-// httpCall is proxy_http_call: it asks a cluster.
+// httpCall implements proxy_http_call, which sends an HTTP request to a
+// cluster.
 func httpCall(in *instance, a []uint64) abiStatus {
 	headers, ok := decodePairs(in.readBytes(a[2], a[3]))
 	cluster, clusters := string(in.readBytes(a[0], a[1])), in.plugin.host.Clusters
-	if !ok || clusters == nil || clusters.Get(cluster) == nil || int32(a[8]) < 0 { //nolint:gosec // it is an i32
+	// An i32 argument.
+	if !ok || clusters == nil || clusters.Get(cluster) == nil || int32(a[8]) < 0 {
 		return statusBadArgument
 	}
 	q, hasAuthority := &message.Head{Scheme: "http"}, false
@@ -104,7 +115,7 @@ func httpCall(in *instance, a []uint64) abiStatus {
 		case key == ":path":
 			q.Path = h[1]
 		case key == ":authority", key == "host":
-			q.Authority, hasAuthority = h[1], true // As in Envoy, it may be empty.
+			q.Authority, hasAuthority = h[1], true // may be empty, as in Envoy
 		case callout.CanSendHeader(key, h[1]):
 			q.Fields.Append(key, h[1])
 		}
@@ -112,7 +123,8 @@ func httpCall(in *instance, a []uint64) abiStatus {
 	if q.Method == "" || q.Path == "" || !hasAuthority || !callout.IsValidHeader(q.Method, q.Path+q.Authority) {
 		return statusBadArgument
 	}
-	// A request needs a host, so an empty one becomes the last part of the cluster's name.
+	// A request needs a host, so an empty authority is replaced with the last
+	// part of the cluster's name.
 	q.Authority = cmp.Or(q.Authority, cluster[strings.LastIndexByte(cluster, '|')+1:])
 	s, maxBody := in.currentStream, minCallBodyLimit
 	if s != nil && s.ownsExchange {
@@ -121,7 +133,7 @@ func httpCall(in *instance, a []uint64) abiStatus {
 	}
 	body := bytes.Clone(in.readBytes(a[4], a[5]))
 	return in.startCall(nil, callTimeout(a[8]), len(body)+int(a[3]), a[9],
-		func(ctx context.Context, token uint64) { //nolint:gosec // It has 32 bits.
+		func(ctx context.Context, token uint64) { // a 32-bit argument
 			memory := filter.NewReservation(in.plugin.host.Budget)
 			defer memory.Close()
 			head, text, err := rpc.DoLimited(ctx, clusters, cluster, q, body,
@@ -130,7 +142,7 @@ func httpCall(in *instance, a []uint64) abiStatus {
 				s.failOnLimit("the response to an HTTP call")
 				in.unlock()
 			}
-			if err != nil && ctx.Err() != nil { // Envoy's client answers itself when time is over
+			if err != nil && ctx.Err() != nil { // Envoy also synthesizes a 504 on timeout
 				head, text = &message.Head{Status: http.StatusGatewayTimeout}, []byte("upstream request timeout")
 			} else if err != nil {
 				head, text = &message.Head{Status: http.StatusServiceUnavailable}, []byte(err.Error())

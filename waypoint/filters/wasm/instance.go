@@ -15,7 +15,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/wasm/meter"
 )
 
-// event is a function that a plugin has for the host to call.
+// A pluginCallback identifies a function that a plugin exports for the host to
+// call.
 type pluginCallback uint8
 
 const (
@@ -41,13 +42,14 @@ const (
 	numCallbacks
 )
 
-// eventsOf are those of the parts of a request, and of its answer.
+// messageCallbacks lists the callbacks for the headers, body and trailers of a
+// message, indexed by direction.
 var messageCallbacks = [...]struct{ head, body, trailers pluginCallback }{
 	dirRequest:  {onRequestHeaders, onRequestBody, onRequestTrailers},
 	dirResponse: {onResponseHeaders, onResponseBody, onResponseTrailers},
 }
 
-// eventNames are theirs in the ABI.
+// callbackNames holds the name under which a plugin exports each callback.
 var callbackNames = [numCallbacks]string{
 	"proxy_on_context_create", "proxy_on_vm_start", "proxy_on_configure",
 	"proxy_on_request_headers", "proxy_on_request_body", "proxy_on_request_trailers",
@@ -58,10 +60,13 @@ var callbackNames = [numCallbacks]string{
 	"proxy_on_grpc_close",
 }
 
-// rootID is the context of the plugin itself, beside those of its requests.
+// rootContextID is the ID of the plugin's root context. Each request has a
+// separate context with a higher ID.
 const rootContextID = 1
 
-// random is where a plugin gets its random bytes from. The runtime's own are the same in every instance, of every pod.
+// randomSource supplies a plugin's random bytes. wazero's default source is
+// deterministic, so it would produce the same bytes in every instance of every
+// pod.
 type randomSource struct{ in *instance }
 
 func (r randomSource) Read(p []byte) (int, error) {
@@ -69,11 +74,14 @@ func (r randomSource) Read(p []byte) (int, error) {
 	return rand.Read(p)
 }
 
-// patience is how long a call waits for another one in the same instance before it goes to another.
+// busyInstanceTimeout is how long a new request waits for one call in an
+// instance to finish before it tries another instance.
 const busyInstanceTimeout = 10 * time.Millisecond
 
-// instance is a running copy of a plugin's module, with a memory of its own. Who has entered it may call it, one at a time; it is the context of these calls, by which
-// the host's functions know it.
+// An instance is a running copy of a plugin's module, with its own linear
+// memory. Only the goroutine that holds mu may call into it. The instance is
+// also the [context.Context] of those calls, which is how host functions find
+// it.
 type instance struct {
 	context.Context
 	plugin       *plugin
@@ -83,35 +91,50 @@ type instance struct {
 	slicesGlobal api.MutableGlobal
 	stackGlobal  api.MutableGlobal
 	alloc        api.Function
-	callbacks    [numCallbacks]api.Function // nil: it has not been called so far. Each takes 12 KB
+	// Each entry of callbacks is nil until its first call, because it uses 12
+	// KB.
+	callbacks [numCallbacks]api.Function
 
 	mu *instanceLock
-	// broken: a call has failed in the middle, so its memory may be in disorder. Requests that it has go on as their failure policy says.
+	// broken is set when the instance has been terminated, for example because
+	// a call failed midway and may have corrupted its memory. The failure
+	// policy applies to its requests.
 	broken atomic.Bool
-	// overLimit is set before broken if one of the proxy's limits was the cause.
+	// overLimit is set before broken if one of the proxy's limits was the
+	// cause.
 	overLimit atomic.Bool
 	// footprint is the memory that the instance needed to start.
 	footprint int64
 
-	// What follows belongs to who is inside.
-	stack         [8]uint64
-	allocStack    [1]uint64     // of what is to be allocated, and where it is
-	workLeft      int           // for the current call; see maxWork
-	starting      bool          // the start-up limits apply
-	shutdownDone  chan struct{} // closed by proxy_done; nil unless the host waits for that
+	// The following fields are guarded by mu.
+	stack      [8]uint64
+	allocStack [1]uint64 // argument and result of alloc
+	workLeft   int       // see maxHostWork
+	starting   bool      // the start-up limits apply
+	// shutdownDone is closed by proxy_done. It is nil unless the host is
+	// waiting for that call.
+	shutdownDone  chan struct{}
 	lastContextID uint32
 	streams       map[uint32]*streamContext
-	currentStream *streamContext            // that the plugin means: that of the event under way, unless it has chosen another; nil: itself
-	grpcCalls     map[uint64]*grpcCallState // gRPC calls that are under way, by their numbers
-	callResult    *callResult               // to a call of the plugin's, which it is told of
-	config        []byte                    // that it may read now, with which of the two
-	configBuffer  uint64
-	stopTicker    chan struct{} // closed when the plugin sets its timer anew; nil: it has none
+	// currentStream is the request that host functions act on, or nil for the
+	// root context. It is the request of the running callback, unless the
+	// plugin has selected another context.
+	currentStream *streamContext
+	grpcCalls     map[uint64]*grpcCallState // gRPC calls in flight, by token
+	callResult    *callResult               // the result being delivered, or nil
+	// config is the configuration that the plugin may read now. configBuffer is
+	// its buffer type: bufferVMConfig or bufferPluginConfig.
+	config       []byte
+	configBuffer uint64
+	// stopTicker is closed when the plugin changes its tick period. It is nil
+	// if the plugin has no timer.
+	stopTicker chan struct{}
 }
 
 type instanceKey struct{}
 
-// Value finds the instance in a call's context.
+// Value implements [context.Context]. It returns the instance for the key
+// instanceKey{}.
 func (in *instance) Value(key any) any {
 	if key == (instanceKey{}) {
 		return in
@@ -119,7 +142,8 @@ func (in *instance) Value(key any) any {
 	return nil
 }
 
-// newInstance starts a copy of the plugin's module, and configures it.
+// newInstance instantiates the plugin's module, and starts and configures the
+// instance.
 func newInstance(p *plugin) (*instance, error) {
 	in := &instance{
 		Context: context.Background(), plugin: p, mu: newHeldLock(), lastContextID: rootContextID,
@@ -129,7 +153,9 @@ func newInstance(p *plugin) (*instance, error) {
 	if err != nil {
 		in.terminate()
 	}
-	in.unlock() // in any case: its timer and its calls may have begun, and wait to get in
+	// Unlock even after an error, because the instance's timer and calls may
+	// already be waiting for the lock.
+	in.unlock()
 	return in, err
 }
 
@@ -161,8 +187,8 @@ func (in *instance) load() error {
 	return err
 }
 
-// spoil terminates the instance, frees its memory, and wakes the requests that
-// wait for it. The caller must be inside the instance.
+// terminate marks the instance as broken, frees its memory, and wakes the
+// requests that are waiting for it. The caller must hold in.mu.
 func (in *instance) terminate() {
 	in.broken.Store(true)
 	for _, s := range in.streams {
@@ -173,7 +199,8 @@ func (in *instance) terminate() {
 	}
 	in.setTickPeriod(0)
 	if in.mod != nil {
-		_ = in.mod.Close(in) // The cause of the termination is already known.
+		// The cause of the termination is already known.
+		_ = in.mod.Close(in)
 	}
 	if in.linear != nil {
 		in.linear.release()
@@ -184,7 +211,8 @@ func (in *instance) terminate() {
 	in.mod, in.memory, in.alloc, in.slicesGlobal, in.stackGlobal = nil, nil, nil, nil, nil
 }
 
-// lost returns the error for a request whose instance has terminated.
+// terminatedError returns the error for a request whose instance has
+// terminated.
 func (in *instance) terminatedError() error {
 	if in.overLimit.Load() {
 		return limitError("the plugin instance exceeded a limit and lost the request's state")
@@ -192,12 +220,12 @@ func (in *instance) terminatedError() error {
 	return errInstanceTerminated
 }
 
-// shutdownTimeout is how long a plugin can delay its shutdown.
+// shutdownTimeout is the longest time by which a plugin can delay its shutdown.
 const shutdownTimeout = 30 * time.Second
 
 // shutDown terminates an instance of a plugin that is no longer configured. If
-// proxy_on_done returns false, the plugin's timer and calls keep running until it
-// calls proxy_done, for example after it has flushed its telemetry.
+// proxy_on_done returns false, the plugin's timer and calls keep running until
+// it calls proxy_done, for example after it has flushed its telemetry.
 func (in *instance) shutDown() {
 	if !in.lockIfHealthy() {
 		return
@@ -223,8 +251,8 @@ func (in *instance) shutDown() {
 	in.terminate()
 }
 
-// pluginDone implements proxy_done. As in Envoy, only the root context can delay
-// its end.
+// pluginDone implements proxy_done. As in Envoy, only the root context can
+// delay its own shutdown.
 func pluginDone(in *instance, _ []uint64) abiStatus {
 	if in.shutdownDone == nil || in.currentStream != nil {
 		return statusNotFound
@@ -234,7 +262,9 @@ func pluginDone(in *instance, _ []uint64) abiStatus {
 	return statusOK
 }
 
-// begin runs what comes before the first request.
+// initialize runs the module's entry points, creates the root context, and
+// calls proxy_on_vm_start and proxy_on_configure. It returns an error if the
+// plugin traps or rejects its configuration.
 func (in *instance) initialize() error {
 	entryPoints := []string{"_start"}
 	if in.mod.ExportedFunction("_initialize") != nil {
@@ -265,7 +295,9 @@ func (in *instance) initialize() error {
 	return err
 }
 
-// run calls a function of the plugin for a request, nil: for the plugin itself. Without such a function it returns 0. An error breaks the instance.
+// invoke calls the plugin's callback e for the request s, or for the root
+// context if s is nil. It returns 0 if the plugin does not export the callback.
+// An error terminates the instance. The caller must hold in.mu.
 func (in *instance) invoke(s *streamContext, e pluginCallback, args ...uint64) (uint32, error) {
 	f := in.callbacks[e]
 	if f == nil {
@@ -296,10 +328,11 @@ func (in *instance) invoke(s *streamContext, e pluginCallback, args ...uint64) (
 		in.terminate()
 		return 0, err
 	}
-	return uint32(in.stack[0]), nil //nolint:gosec // the upper half means nothing
+	return uint32(in.stack[0]), nil // the upper half is undefined
 }
 
-// explain turns the error of a call into a single line that names its cause.
+// describeError converts the error of a call into the plugin to a single line
+// that names its cause.
 func (in *instance) describeError(err error) error {
 	if limit, ok := errors.AsType[limitError](err); ok {
 		return limit
@@ -311,7 +344,7 @@ func (in *instance) describeError(err error) error {
 	if in.slicesGlobal == nil {
 		return errors.New(text)
 	}
-	switch left := int32(in.slicesGlobal.Get()); { //nolint:gosec // It is an i32.
+	switch left := int32(in.slicesGlobal.Get()); { // the global is an i32
 	case left == meter.StackExceeded:
 		return limitError("plugin exceeded its call stack limit, possibly in an infinite recursion")
 	case left == meter.TableExceeded:
@@ -322,18 +355,24 @@ func (in *instance) describeError(err error) error {
 	return errors.New(text)
 }
 
-// enter waits to get in. false: somebody has been inside for longer than patience, or the instance is broken.
+// lockUnlessBusy locks the instance. It returns false without the lock if one
+// call has held the lock for longer than busyInstanceTimeout, or if the
+// instance is broken.
 func (in *instance) lockUnlessBusy() bool {
 	return in.mu.lockWithin(busyInstanceTimeout) && in.unlockIfBroken()
 }
 
-// back is enter for a request that this instance knows: no other one will do. It waits for as long as others are inside; each of their calls ends by itself.
+// lockIfHealthy locks the instance, and returns false without the lock if the
+// instance is broken. It is for callers that need this particular instance, so
+// it waits without a timeout. The wait ends because every call into the plugin
+// has an execution limit.
 func (in *instance) lockIfHealthy() bool {
 	in.mu.lock()
 	return in.unlockIfBroken()
 }
 
-// healthy lets go of an instance that is broken.
+// unlockIfBroken releases the lock and returns false if the instance is broken.
+// Otherwise it keeps the lock and returns true.
 func (in *instance) unlockIfBroken() bool {
 	if in.broken.Load() {
 		in.unlock()
@@ -344,8 +383,10 @@ func (in *instance) unlockIfBroken() bool {
 
 func (in *instance) unlock() { in.mu.unlock() }
 
-// tell calls a function of the plugin for itself; no request waits for that. a is what a call has brought, for the plugin to read meanwhile. wanted is asked inside of the
-// instance whether it still wants to hear of it; nil: it does.
+// invokeRoot locks the instance and calls the callback e for the root context.
+// No request waits for the result. a, if non-nil, is the call result that the
+// plugin may read during the callback. shouldDeliver, if non-nil, is called
+// with the lock held, and the callback is skipped if it returns false.
 func (in *instance) invokeRoot(shouldDeliver func() bool, a *callResult, e pluginCallback, args ...uint64) {
 	if !in.lockIfHealthy() {
 		return
@@ -361,7 +402,8 @@ func (in *instance) invokeRoot(shouldDeliver func() bool, a *callResult, e plugi
 	in.callResult = nil
 }
 
-// tick calls the plugin at intervals; 0 ends that.
+// setTickPeriod replaces the plugin's timer with one that calls proxy_on_tick
+// once per period. A period of 0 stops the timer.
 func (in *instance) setTickPeriod(period time.Duration) {
 	if in.stopTicker != nil {
 		close(in.stopTicker)

@@ -13,7 +13,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// inside gets into the only instance of a plugin.
+// lockOnlyInstance locks and returns the only instance of a plugin.
 func lockOnlyInstance(t *testing.T, f *httpFilter) *instance {
 	t.Helper()
 	in := (*f.plugin.instances.Load())[0]
@@ -23,7 +23,9 @@ func lockOnlyInstance(t *testing.T, f *httpFilter) *instance {
 	return in
 }
 
-// A request that waits for the plugin gets an answer when its instance breaks, and the instance's memory is given back.
+// TestInstanceBreaksUnderWaitingRequest verifies that a paused request gets a
+// response when its instance breaks, and that the instance's memory is
+// released.
 func TestInstanceBreaksUnderWaitingRequest(t *testing.T) {
 	f, _ := startPlugin(t, "")
 	waits := filtertest.New("GET", "/", "x-do: call:/there-is-no-cluster")
@@ -51,7 +53,8 @@ func TestInstanceBreaksUnderWaitingRequest(t *testing.T) {
 	}
 }
 
-// A request that breaks an instance does not break the next one, too, on the way of its answer.
+// TestFailedRequestBreaksOnlyOneInstance verifies that the response to a
+// request that broke an instance does not break the next instance too.
 func TestFailedRequestBreaksOnlyOneInstance(t *testing.T) {
 	f, _ := startPlugin(t, "")
 	x := filtertest.New("GET", "/", "x-do: panic")
@@ -63,7 +66,8 @@ func TestFailedRequestBreaksOnlyOneInstance(t *testing.T) {
 	}
 }
 
-// News from before, or for the other side, lets nothing pass that the plugin holds back.
+// TestStaleWakeUpDoesNotResume verifies that a wake-up that is stale or meant
+// for the other direction does not resume a paused message.
 func TestStaleWakeUpDoesNotResume(t *testing.T) {
 	f, _ := startPlugin(t, "")
 	s := &streamContext{f: f, instance: lockOnlyInstance(t, f)}
@@ -86,7 +90,9 @@ func TestStaleWakeUpDoesNotResume(t *testing.T) {
 	}
 }
 
-// While others keep the plugin busy a body waits for it: it neither fails nor passes without the plugin. Instances do not add up meanwhile.
+// TestBodyWaitsForBusyPlugin verifies that a body waits while other requests
+// keep the plugin busy, instead of failing or bypassing the plugin. The number
+// of instances must stay within its limit.
 func TestBodyWaitsForBusyPlugin(t *testing.T) {
 	f, _ := startPlugin(t, "")
 	f.failOpen = true
@@ -118,7 +124,8 @@ func TestBodyWaitsForBusyPlugin(t *testing.T) {
 	}
 }
 
-// A plugin may close a request when it sees the answer: the client does not get that.
+// TestCloseStreamDuringResponse verifies that the client does not get the
+// upstream response if the plugin closes the stream.
 func TestCloseStreamDuringResponse(t *testing.T) {
 	f, _ := startPlugin(t, "")
 	x := filtertest.New("GET", "/")
@@ -135,7 +142,6 @@ func TestCloseStreamDuringResponse(t *testing.T) {
 	}
 }
 
-// A timer that is set anew takes the place of the one before.
 func TestSetTickPeriodReplacesTimer(t *testing.T) {
 	f, _ := startPlugin(t, "")
 	before := runtime.NumGoroutine()
@@ -151,7 +157,8 @@ func TestSetTickPeriodReplacesTimer(t *testing.T) {
 	}
 }
 
-// Empty messages take memory, too.
+// TestSharedQueueIsBounded verifies that even empty messages count toward the
+// limit on shared data.
 func TestSharedQueueIsBounded(t *testing.T) {
 	f, _ := startPlugin(t, "")
 	in := lockOnlyInstance(t, f)
@@ -167,7 +174,8 @@ func TestSharedQueueIsBounded(t *testing.T) {
 	t.Error("a queue of empty messages has no end")
 }
 
-// parts is a body whose pieces come when the test sends them.
+// chanBody is a body whose chunks arrive when the test sends them on the
+// channel.
 type chanBody chan string
 
 func (p chanBody) Read(b []byte) (int, error) {
@@ -181,7 +189,8 @@ func (p chanBody) Buffered() (int, bool)   { return 0, false }
 func (p chanBody) Trailer() *header.Fields { return nil }
 func (p chanBody) Close()                  {}
 
-// What a plugin has held back of a body goes on when the plugin says so, though nothing more may come for long.
+// TestBodyResumesBetweenChunks verifies that paused body bytes are forwarded as
+// soon as the plugin resumes, without waiting for another chunk.
 func TestBodyResumesBetweenChunks(t *testing.T) {
 	f, _ := startPlugin(t, "")
 	x := filtertest.New("POST", "/", "x-do: request-body")
@@ -200,7 +209,7 @@ func TestBodyResumesBetweenChunks(t *testing.T) {
 			}
 		}
 	}()
-	for held := false; !held; runtime.Gosched() { // the plugin has seen it
+	for held := false; !held; runtime.Gosched() { // until the plugin has seen the chunk
 		in := lockOnlyInstance(t, f)
 		held = s.messages[dirRequest].wake != nil
 		in.unlock()
@@ -215,13 +224,14 @@ func TestBodyResumesBetweenChunks(t *testing.T) {
 	}
 	from <- " again"
 	close(from)
-	if got := <-received; got != " AGAIN" { // which it sees by itself, with the end
+	if got := <-received; got != " AGAIN" { // the plugin sees only the last chunk
 		t.Errorf("%q", got)
 	}
 	<-received
 }
 
-// A plugin cannot make a request, or the metrics, as long as it likes.
+// TestPropertiesAndMetricsAreBounded verifies that a plugin cannot set
+// unlimited properties on a request or define unlimited metrics.
 func TestPropertiesAndMetricsAreBounded(t *testing.T) {
 	f, _ := startPlugin(t, "")
 	x := filtertest.New("GET", "/")
@@ -236,7 +246,7 @@ func TestPropertiesAndMetricsAreBounded(t *testing.T) {
 		set++
 	}
 	for defined < maxMetricNameBytes && in.writeUint32(16, uint32(defined)) == statusOK &&
-		defineMetric(in, []uint64{0, 16, long, 8}) == statusOK { //nolint:gosec // few
+		defineMetric(in, []uint64{0, 16, long, 8}) == statusOK { // a small count
 		defined++
 	}
 	if set > maxPropertyBytes/2000 || defined > maxMetricNameBytes/1000 {
@@ -244,7 +254,7 @@ func TestPropertiesAndMetricsAreBounded(t *testing.T) {
 	}
 }
 
-// trailed is a body with trailers.
+// bodyWithTrailers is a chanBody that ends with trailers.
 type bodyWithTrailers struct {
 	chanBody
 	trailers header.Fields
@@ -252,7 +262,9 @@ type bodyWithTrailers struct {
 
 func (b *bodyWithTrailers) Trailer() *header.Fields { return &b.trailers }
 
-// A plugin that holds an answer back is shown its trailers, and lets it go then, also if it has no function for those of requests.
+// TestPausedResponseResumesOnTrailers verifies that a plugin that has paused a
+// response receives its trailers and can resume it then, even if the plugin has
+// no callback for request trailers.
 func TestPausedResponseResumesOnTrailers(t *testing.T) {
 	f, _ := startPlugin(t, "")
 	f.plugin.module.hasCallback[onRequestTrailers] = false

@@ -5,21 +5,23 @@ import (
 	"time"
 )
 
-// gate lets one in at a time. While nobody waits it costs a few nanoseconds, where a channel takes fifty.
+// An instanceLock is a mutex that supports a timeout. An uncontended lock costs
+// a few nanoseconds, compared with fifty for a channel.
 type instanceLock struct {
-	contenders   atomic.Int32  // who is inside, and who waits
-	handoff      chan struct{} // who leaves gives the place to one who waits; has room for one
-	handoffCount atomic.Uint64 // how often that has happened
+	contenders atomic.Int32 // the holder plus the waiters
+	// handoff passes the lock from its holder to one waiter. It has capacity 1.
+	handoff      chan struct{}
+	handoffCount atomic.Uint64 // number of handoffs so far
 }
 
-// shut returns a gate with the caller inside.
+// newHeldLock returns a lock that the caller already holds.
 func newHeldLock() *instanceLock {
 	g := &instanceLock{handoff: make(chan struct{}, 1)}
 	g.contenders.Store(1)
 	return g
 }
 
-// try enters if nobody is inside.
+// tryLock acquires the lock if it is free, and reports whether it did.
 func (g *instanceLock) tryLock() bool { return g.contenders.CompareAndSwap(0, 1) }
 
 func (g *instanceLock) lock() {
@@ -28,7 +30,8 @@ func (g *instanceLock) lock() {
 	}
 }
 
-// within is enter that gives up when somebody has been inside for all of limit.
+// lockWithin is like lock, but returns false without the lock if a single
+// holder keeps it for the whole duration limit.
 func (g *instanceLock) lockWithin(limit time.Duration) bool {
 	if g.contenders.Add(1) == 1 {
 		return true
@@ -47,7 +50,7 @@ func (g *instanceLock) lockWithin(limit time.Duration) bool {
 			return false
 		}
 	}
-	<-g.handoff // nobody else has been left: the place is ours
+	<-g.handoff // the holder has just handed us the lock
 	return true
 }
 

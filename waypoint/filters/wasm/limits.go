@@ -7,15 +7,15 @@ import (
 )
 
 // A limitError reports that a plugin has exceeded a limit that Envoy does not
-// have. The request fails even with FAIL_OPEN, or a client could turn a guard off
-// by making it work harder.
+// have. The request fails even with FAIL_OPEN, because a client could otherwise
+// disable a guard by making it work harder.
 type limitError string
 
 func (e limitError) Error() string { return string(e) }
 
 const errTooManyHostCalls limitError = "plugin made too many host calls, possibly in an infinite loop"
 
-// isLimit reports whether err was caused by one of the proxy's limits.
+// isLimitError reports whether err was caused by one of the proxy's limits.
 func isLimitError(err error) bool {
 	_, limit := errors.AsType[limitError](err)
 	return limit || isOutOfMemory(err)
@@ -26,56 +26,60 @@ func isOutOfMemory(err error) bool {
 	return ok
 }
 
-// The CPU time of a callback is counted in slices of [meter.Rounds], about half
-// a millisecond each.
+// The CPU time of a callback is counted in slices of [meter.RoundsPerSlice]
+// rounds. A slice takes about half a millisecond.
 const (
-	// maxSlices allows about a second, which covers a garbage collection in a
-	// plugin with a large heap.
+	// maxSlices limits a callback to about one second of CPU time, which covers
+	// a garbage collection in a plugin with a large heap.
 	maxSlices = 2000
-	// bytesPerSlice extends the allowance by the size of the bodies that the plugin
-	// has seen, because a web application firewall matches hundreds of regular
+	// bytesPerSlice is the number of body bytes for which a callback gets one
+	// extra slice. The allowance grows with the bodies that the plugin has
+	// seen, because a web application firewall matches hundreds of regular
 	// expressions against them.
 	bytesPerSlice = 2
-	// maxBodySlices caps that extension at about a minute.
+	// maxBodySlices limits the extra slices for bodies to about a minute.
 	maxBodySlices = 120_000
 )
 
-// maxWork limits the bytes that host functions copy for one callback, apart from
-// bodies. The meter sees only the plugin's own code, so a loop of host calls
-// would otherwise run for minutes.
+// maxHostWork limits the bytes that host functions copy for one callback, apart
+// from bodies. The meter sees only the plugin's own code, so a loop of host
+// calls would otherwise run for minutes.
 const maxHostWork = 64 << 20
 
-// startupWork replaces maxWork while a plugin starts.
+// startupHostWork replaces maxHostWork while a plugin starts.
 const startupHostWork = 16 * maxHostWork
 
-// callCost is the work that every host call counts as, so a callback can make
-// about 65,000 of them.
+// hostCallCost is the work, in bytes, that is charged for every host call. It
+// lets a callback make about 65,000 host calls.
 const hostCallCost = 1 << 10
 
-// allow sets the limits for the next call into the plugin.
+// setCallLimits sets the CPU slices and the host work that the next call into
+// the plugin may use.
 func (in *instance) setCallLimits(slices, work int) {
-	in.slicesGlobal.Set(uint64(slices)) //nolint:gosec // It is positive.
+	in.slicesGlobal.Set(uint64(slices)) // slices is positive
 	in.stackGlobal.Set(0)
 	in.workLeft = work
 }
 
-// spend counts work that the host does for the plugin. Beyond the limit it
-// panics, which wazero turns into a trap.
+// chargeWork counts bytes of work that the host does for the plugin. If the
+// work exceeds the limit, it panics, which wazero turns into a trap.
 func (in *instance) chargeWork(bytes int) {
 	if in.workLeft -= bytes; in.workLeft < 0 {
 		panic(errTooManyHostCalls)
 	}
 }
 
-// exceeded fails the current request, if there is one, because a host function
-// has hit a limit. The instance stays usable. It returns the function's status.
+// failOnLimit fails the current request, if there is one, because a host
+// function has reached the limit for resource. The instance stays usable. It
+// returns the status for the host function to return.
 func (in *instance) failOnLimit(resource string) abiStatus {
 	in.currentStream.failOnLimit(resource)
 	return statusInternalFailure
 }
 
-// exceeded responds with 503, unless s is nil or has ended. The caller must be
-// inside the instance.
+// failOnLimit ends the request with a 503 because the plugin exceeded the limit
+// for resource. It does nothing if s is nil, has ended or already has a reply.
+// The caller must hold the instance's lock.
 func (s *streamContext) failOnLimit(resource string) {
 	if s != nil && !s.finished && s.reply == nil {
 		s.reply = new(callout.NoMemoryReply("Wasm plugin " + s.f.plugin.name + " exceeded the limit for " + resource))
@@ -83,8 +87,9 @@ func (s *streamContext) failOnLimit(resource string) {
 	}
 }
 
-// keep accounts for n bytes that the plugin adds to the current request's
-// headers or local response. If it returns false, the request has failed.
+// reserveAddedBytes accounts for n bytes that the plugin adds to the current
+// request's headers or local reply. If no memory is available, it fails the
+// request and returns false.
 func (in *instance) reserveAddedBytes(n int) bool {
 	s := in.currentStream
 	if s == nil || s.finished {

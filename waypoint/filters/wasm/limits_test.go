@@ -20,7 +20,8 @@ import (
 
 func mebibytes(n int64) func() int64 { return func() int64 { return n << 20 } }
 
-// status sends a request through f. It returns 0 if the request continues.
+// replyStatus sends a request through f and returns the status of the local
+// reply. It returns 0 if the request continues.
 func replyStatus(f filter.HTTP, x *filter.Exchange) int {
 	f.Request(x)
 	return x.TakeReply().Status
@@ -52,8 +53,8 @@ func TestStartupWithinMemoryLimit(t *testing.T) {
 	}
 }
 
-// The proxy's limits fail the request even with FAIL_OPEN, and the memory of the
-// instance is released.
+// TestLimitsFailClosed verifies that exceeding one of the proxy's limits fails
+// the request even with FAIL_OPEN, and releases the instance's memory.
 func TestLimitsFailClosed(t *testing.T) {
 	for module, want := range map[string]string{
 		"wat/table-grow.wasm": "table size limit", "wat/memory-grow.wasm": "memory limit of 16 MiB",
@@ -79,8 +80,8 @@ func TestLimitsFailClosed(t *testing.T) {
 	}
 }
 
-// A client cannot get a body past a FAIL_OPEN guard by making another request
-// exceed a limit.
+// TestLimitFailsOtherBodies verifies that a client cannot get a body past a
+// FAIL_OPEN guard by making another request exceed a limit.
 func TestLimitFailsOtherBodies(t *testing.T) {
 	f, _ := startPlugin(t, "")
 	f.failOpen = true
@@ -105,7 +106,8 @@ func TestModuleTooLargeToCompile(t *testing.T) {
 	}
 }
 
-// A plugin that does not fit starts once memory is available.
+// TestStartupIsRetried verifies that a plugin that does not fit in memory
+// starts once memory is available.
 func TestStartupIsRetried(t *testing.T) {
 	var limit atomic.Int64
 	limit.Store(128 << 20)
@@ -160,8 +162,8 @@ func TestStopIteration(t *testing.T) {
 	}
 }
 
-// A plugin that is no longer configured can finish its work, and then all of its
-// memory is released.
+// TestShutdownReleasesMemory verifies that a plugin that is no longer
+// configured can finish its work, and that all its memory is then released.
 func TestShutdownReleasesMemory(t *testing.T) {
 	log := &logBuffer{}
 	h := newHost(Options{Log: slog.New(slog.NewTextHandler(log, nil))})

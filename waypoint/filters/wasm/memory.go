@@ -11,12 +11,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/wasm/meter"
 )
 
-// defaultMemoryLimit stands in for the limit of a process that has none. It is
-// the limit that Istio gives to a waypoint.
+// defaultMemoryLimit is the limit that is assumed for a process without a
+// memory limit. It is the limit that Istio gives to a waypoint.
 const defaultMemoryLimit = 1 << 30
 
-// instanceOverhead estimates what an instance needs besides its linear memory
-// and its tables: mostly a call stack for each callback.
+// instanceOverhead estimates the memory that an instance needs in addition to
+// its linear memory and its tables. Most of it is a call stack for each
+// callback.
 const instanceOverhead = 256 << 10
 
 // compileCost estimates the peak memory for compiling a module of the given
@@ -27,11 +28,12 @@ func compileCost(length int, size meter.Size) (peak, retained int64) {
 }
 
 // A memoryPool accounts for the memory that plugins keep between requests:
-// compiled modules, instances and shared data. Together they can use half of the
-// process's memory limit. Compiling a module or moving a linear memory can raise
-// that to three quarters for a short time.
+// compiled modules, instances and shared data. Together they can use half of
+// the process's memory limit. Compiling a module or moving a linear memory can
+// raise that to three quarters for a short time.
 //
-// Memory that belongs to a request comes from the proxy's buffer budget instead.
+// Memory that belongs to a request is reserved from the proxy's buffer budget
+// instead.
 type memoryPool struct {
 	limitFunc func() int64 // Options.MemoryLimit
 
@@ -57,7 +59,7 @@ func (p *memoryPool) limit() int64 {
 	return defaultMemoryLimit
 }
 
-// A memoryError reports that the pool is exhausted.
+// A memoryError reports that the plugins' memory pool is exhausted.
 type memoryError struct {
 	purpose                  string
 	needed, available, limit int64
@@ -69,8 +71,9 @@ func (e *memoryError) Error() string {
 		e.purpose, (e.needed+1<<20-1)>>20, max(e.available, 0)>>20, e.limit>>20)
 }
 
-// reserve takes n bytes from the pool, for the purpose that what describes.
-// extra more bytes must be free for a moment, but are not reserved.
+// reserve reserves n bytes from the pool, or returns a *memoryError that names
+// purpose. A further extra bytes must be free for a moment, but are not
+// reserved.
 func (p *memoryPool) reserve(purpose string, n, extra int64) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -88,16 +91,19 @@ func (p *memoryPool) release(n int64) {
 	p.used -= n
 }
 
-// canSpare reports whether n bytes can go to an additional instance. Such an
-// instance only adds throughput, so it leaves room for other plugins to start.
+// canSpare reports whether the pool can spare n bytes for an additional
+// instance of a plugin. Such an instance only adds throughput, so it must leave
+// enough memory for other plugins to start.
 func (p *memoryPool) canSpare(n int64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.used+n <= p.limit()/3
 }
 
-// borrow runs f, which needs n bytes until it returns. It waits for other calls
-// of borrow if the memory is not enough for both.
+// withTransient runs f, which needs n bytes until it returns. It waits for
+// other calls of withTransient if there is not enough memory for both. It
+// returns a *memoryError without running f if n bytes would not be free even
+// after those calls.
 func (p *memoryPool) withTransient(purpose string, n int64, f func()) error {
 	p.mu.Lock()
 	for {
@@ -116,7 +122,9 @@ func (p *memoryPool) withTransient(purpose string, n int64, f func()) error {
 	p.mu.Unlock()
 	defer func() {
 		if n > p.limit()/8 {
-			debug.FreeOSMemory() // Machine code is outside of the heap, so the collector sees no pressure.
+			// Machine code is outside of the heap, so the garbage collector
+			// sees no pressure.
+			debug.FreeOSMemory()
 		}
 		p.mu.Lock()
 		defer p.mu.Unlock()
@@ -127,12 +135,12 @@ func (p *memoryPool) withTransient(purpose string, n int64, f func()) error {
 	return nil
 }
 
-// reclaim prompts the release of plugins and modules that are no longer
-// configured, which happens when the garbage collector finds them.
+// reclaimUnused runs the garbage collector, which releases the plugins and
+// modules that are no longer configured.
 func reclaimUnused() { runtime.GC() }
 
-// linearMemory is the memory of an instance. It implements wazero's allocator
-// interfaces in order to account for growth.
+// linearMemory is the Wasm linear memory of an instance. It implements wazero's
+// allocator interfaces in order to account for growth.
 type linearMemory struct {
 	pool     *memoryPool
 	initial  int64
@@ -140,7 +148,8 @@ type linearMemory struct {
 	reserved int64 // in the pool, including the instance's overhead
 }
 
-// newLinearMemory reserves what a new instance of the module needs.
+// newLinearMemory reserves the memory that a new instance of a module of the
+// given size needs, and returns its linear memory.
 func newLinearMemory(pool *memoryPool, size meter.Size) (*linearMemory, error) {
 	m := &linearMemory{pool: pool, initial: size.Memory, reserved: size.Memory + size.Tables + instanceOverhead}
 	if err := pool.reserve("an instance of the plugin", m.reserved, 0); err != nil {
@@ -159,7 +168,7 @@ func (m *linearMemory) Allocate(_, _ uint64) experimental.LinearMemory {
 // it panics, which wazero turns into a trap. A plugin that merely saw the
 // allocation fail might skip a check that it performs on Envoy.
 func (m *linearMemory) Reallocate(size uint64) []byte {
-	needed, current := int64(size), int64(cap(m.buffer)) //nolint:gosec // It is at most 4 GiB.
+	needed, current := int64(size), int64(cap(m.buffer)) // at most 4 GiB
 	if needed > current {
 		// A plugin that leaks must leave some of the pool to the others.
 		ceiling := max(m.pool.limit()/4, m.initial+m.pool.limit()/8)

@@ -8,7 +8,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 )
 
-// metric is one that a plugin has defined: a counter, a gauge, or for histograms the sum of what was recorded, with how often.
+// A pluginMetric is a metric that a plugin has defined. It is a counter, a
+// gauge or a histogram. For a histogram, counter holds the sum of the recorded
+// values and sampleCount their number.
 type pluginMetric struct {
 	name        string
 	counter     *metrics.Counter
@@ -16,15 +18,17 @@ type pluginMetric struct {
 	sampleCount *metrics.Counter
 }
 
-// custom are the metrics of all plugins, by the number that they have plus one. They may be used from any goroutine.
+// A metricRegistry holds the metrics of all plugins. The ID of a metric is its
+// index in list plus one. It is safe for concurrent use.
 type metricRegistry struct {
 	mu        sync.RWMutex
 	list      []pluginMetric
 	ids       map[string]uint32 // by name
-	nameBytes int               // of the names, in bytes, each with entry more
+	nameBytes int               // includes entryOverhead for each name
 }
 
-// maxNames bounds the names of metrics: a plugin may make them of what clients send.
+// maxMetricNameBytes limits the total size of metric names, because a plugin
+// may derive them from client input.
 const maxMetricNameBytes = 1 << 20
 
 func (c *metricRegistry) find(i uint64) (m pluginMetric, ok bool) {
@@ -36,7 +40,8 @@ func (c *metricRegistry) find(i uint64) (m pluginMetric, ok bool) {
 	return c.list[i-1], true
 }
 
-// defineMetric makes a metric, which is called wasmcustom.NAME as in Envoy.
+// defineMetric implements proxy_define_metric. As in Envoy, the metric is named
+// wasmcustom.NAME.
 func defineMetric(in *instance, a []uint64) abiStatus {
 	text := in.readBytes(a[1], a[2])
 	name, stats, c := "wasmcustom."+string(text), in.plugin.host.Stats, &in.plugin.host.customMetrics
@@ -65,13 +70,13 @@ func defineMetric(in *instance, a []uint64) abiStatus {
 	if c.ids == nil {
 		c.ids = map[string]uint32{}
 	}
-	c.ids[name] = uint32(len(c.list)) //nolint:gosec // they are bounded
+	c.ids[name] = uint32(len(c.list)) // bounded by maxMetricNameBytes
 	return in.writeUint32(a[3], c.ids[name])
 }
 
 func incrementMetric(in *instance, a []uint64) abiStatus {
 	m, ok := in.plugin.host.customMetrics.find(a[0])
-	by := int64(a[1]) //nolint:gosec // it is an i64
+	by := int64(a[1]) // an i64 argument
 	switch {
 	case !ok:
 		return statusNotFound

@@ -24,19 +24,25 @@ import (
 	wasmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/wasm/v3"
 )
 
-// module is a compiled module. All plugins with the same source share it.
+// A module is a compiled Wasm module. All plugins with the same source share
+// it.
 type module struct {
-	runtime     wazero.Runtime
-	code        wazero.CompiledModule
-	legacyABI   bool // ABI 0.1.0: a header that is not there is empty text
+	runtime wazero.Runtime
+	code    wazero.CompiledModule
+	// legacyABI is true for ABI 0.1.0, in which a missing header reads as an
+	// empty string.
+	legacyABI   bool
 	hasCallback [numCallbacks]bool
 	size        meter.Size
 
-	unimplemented      sync.Map // functions that it has called and that are not here
+	// unimplemented holds the names of the unimplemented host functions that
+	// the module has called.
+	unimplemented      sync.Map
 	unimplementedCount atomic.Int32
 }
 
-// compileWithinLimit compiles a module if the pool has enough memory for that.
+// compileWithinLimit compiles a module and reserves its memory from pool. It
+// returns a *memoryError if the pool has too little memory.
 func compileWithinLimit(pool *memoryPool, bytes []byte) (m *module, err error) {
 	size, err := meter.Measure(bytes)
 	if err != nil {
@@ -73,7 +79,7 @@ func compileModule(bytes []byte) (_ *module, err error) {
 	ctx := context.Background()
 	m := &module{runtime: wazero.NewRuntime(ctx)}
 	fail := func(err error) (*module, error) {
-		_ = m.runtime.Close(ctx) // what went wrong before is better
+		_ = m.runtime.Close(ctx) // err is the more useful error
 		text, _, _ := strings.Cut(err.Error(), "\n")
 		return nil, errors.New(text)
 	}
@@ -109,14 +115,15 @@ func compileModule(bytes []byte) (_ *module, err error) {
 	if err := linkHostFunctions(m.runtime, m.code); err != nil {
 		return fail(err)
 	}
-	runtime.AddCleanup(m, func(r wazero.Runtime) { _ = r.Close(context.Background()) }, m.runtime) // nothing can be done about it
+	// An error cannot be handled here.
+	runtime.AddCleanup(m, func(r wazero.Runtime) { _ = r.Close(context.Background()) }, m.runtime)
 	return m, nil
 }
 
-// loading is a module that is being fetched, or has been.
+// A moduleLoad tracks a module that is being fetched and compiled, or has been.
 type moduleLoad struct {
-	result  atomic.Pointer[loadResult] // nil: nothing has come yet
-	version atomic.Int32               // how often the state has changed
+	result  atomic.Pointer[loadResult] // nil until the first attempt ends
+	version atomic.Int32               // incremented when result changes
 }
 
 type loadResult struct {
@@ -124,13 +131,16 @@ type loadResult struct {
 	err    error
 }
 
-// Pauses between fetches of a module that cannot be had.
+// The delay between attempts to fetch a module doubles from minRetryDelay to
+// maxRetryDelay.
 const (
 	minRetryDelay = 10 * time.Second
 	maxRetryDelay = 10 * time.Minute
 )
 
-// source is where the code of a plugin is.
+// moduleSource returns the location of a plugin's code. For a remote module it
+// returns the source s. For an inline module or a local file it returns the
+// bytes in inline.
 func (h *host) moduleSource(c *wasmv3.VmConfig) (s fetch.Source, inline []byte, err error) {
 	local, remote := c.GetCode().GetLocal(), c.GetCode().GetRemote()
 	switch {
@@ -151,7 +161,7 @@ func (h *host) moduleSource(c *wasmv3.VmConfig) (s fetch.Source, inline []byte, 
 		URL: remote.GetHttpUri().GetUri(), SHA256: remote.GetSha256(),
 		Timeout: remote.GetHttpUri().GetTimeout().AsDuration(),
 	}
-	if s.SHA256 == "nil" { // istiod's word for none
+	if s.SHA256 == "nil" { // istiod's value for no checksum
 		s.SHA256 = ""
 	}
 	if ref, ok := env[pullSecretEnv]; ok {
@@ -168,7 +178,8 @@ func (h *host) maxModuleBytes() int64 {
 	return min(h.memory.limit()/8, cmp.Or(h.Fetcher.MaxBytes, fetch.MaxBytes))
 }
 
-// explainSize adds what to do to an error about the size of a module.
+// addSizeHint adds the settings that determine the size limit to an error about
+// a module that is too large. It returns other errors unchanged.
 func addSizeHint(err error) error {
 	if _, ok := errors.AsType[*fetch.TooLargeError](err); ok {
 		return fmt.Errorf("%w; the limit is one eighth of the waypoint's memory limit, "+
@@ -178,7 +189,7 @@ func addSizeHint(err error) error {
 }
 
 func readModuleFile(name string, limit int64) ([]byte, error) {
-	f, err := os.Open(name) //nolint:gosec // the configuration names it
+	f, err := os.Open(name) // the path is from the configuration
 	if err != nil {
 		return nil, err
 	}
@@ -190,14 +201,17 @@ func readModuleFile(name string, limit int64) ([]byte, error) {
 	return out, err
 }
 
-// load returns the module of a source, which may still be on its way. A module is fetched once, unless its pull policy is Always and the WasmPlugin has changed. The name
-// is for the log.
+// loadModule returns the load of a module, and starts it in the background if
+// necessary. A module is fetched only once, unless its pull policy is Always
+// and the WasmPlugin has changed. name identifies the plugin in the log.
 func (h *host) loadModule(name string, s fetch.Source, inline []byte, c *wasmv3.VmConfig) *moduleLoad {
 	env := c.GetEnvironmentVariables().GetKeyValues()
 	sum := sha256.Sum256(inline)
-	key := s.URL + "\n" + s.SHA256 + "\n" + string(sum[:]) + "\n" + env[pullSecretEnv] // with another secret the registry may answer otherwise
+	// The registry may respond differently to another secret.
+	key := s.URL + "\n" + s.SHA256 + "\n" + string(sum[:]) + "\n" + env[pullSecretEnv]
 	policy := env[agentEnvPrefix+"WASM_IMAGE_PULL_POLICY"]
-	// As in Istio, the default is IfNotPresent, except for images tagged "latest".
+	// As in Istio, the default is IfNotPresent, except for images tagged
+	// "latest".
 	latest := strings.HasPrefix(s.URL, "oci:") && strings.HasSuffix(s.URL, ":latest")
 	if always := policy == "Always" || policy != "IfNotPresent" && latest; always && s.SHA256 == "" {
 		key += "\n" + env[agentEnvPrefix+"WASM_PLUGIN_RESOURCE_VERSION"]
@@ -210,7 +224,9 @@ func (h *host) loadModule(name string, s fetch.Source, inline []byte, c *wasmv3.
 	return l
 }
 
-// fetch gets and compiles a module. If that fails it tries again, until nobody wants the module any more.
+// fetchWithRetry fetches and compiles a module and stores the result in to.
+// After a failure it retries with backoff, until the module is no longer
+// referenced.
 func (h *host) fetchWithRetry(name string, s fetch.Source, inline []byte, to weak.Pointer[moduleLoad]) {
 	for pause := h.retryDelay; ; pause = min(2*pause, maxRetryDelay) {
 		began := time.Now()
@@ -240,7 +256,7 @@ func (h *host) fetchWithRetry(name string, s fetch.Source, inline []byte, to wea
 			l.version.Add(1)
 			h.notifyChange()
 		}
-		l = nil //nolint:ineffassign,wastedassign // while this goroutine sleeps nobody else may want it
+		l = nil //nolint:ineffassign,wastedassign // Drop the reference, so that the load can be collected while this goroutine sleeps.
 		if got.err == nil || inline != nil && !isOutOfMemory(got.err) {
 			return
 		}

@@ -21,7 +21,8 @@ import (
 	wasmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/wasm/v3"
 )
 
-// remote is a plugin whose module comes from a server.
+// remotePluginConfig returns the configuration of a plugin whose module is
+// fetched from url.
 func remotePluginConfig(t *testing.T, url, config string) *httpv3.Wasm {
 	t.Helper()
 	c := filePluginConfig(t, "", config)
@@ -49,7 +50,9 @@ func eventually(t *testing.T, desc string, ok func() bool) {
 	}
 }
 
-// A module that is in use needs no registry when the plugin's configuration changes, and a new pull secret is tried at once.
+// TestReconfigureWithoutRegistry verifies that a module in use is not fetched
+// again when the plugin's configuration changes, and that a new pull secret is
+// tried immediately.
 func TestReconfigureWithoutRegistry(t *testing.T) {
 	module, err := os.ReadFile("testdata/plugin.wasm")
 	if err != nil {
@@ -71,7 +74,7 @@ func TestReconfigureWithoutRegistry(t *testing.T) {
 		t.Fatal(err)
 	}
 	unavailable.Store(true)
-	for range 3 { // what nobody holds is gone then
+	for range 3 { // collect anything unreferenced
 		runtime.GC()
 	}
 	if next, err := compilePlugin(t, c, "ext", remotePluginConfig(t, server.URL, "two")); err != nil ||
@@ -95,8 +98,9 @@ func TestReconfigureWithoutRegistry(t *testing.T) {
 	}
 }
 
-// A chain waits for each version of a plugin. If the module cannot be fetched,
-// the failure policy applies and the fetch is retried.
+// TestChainWaitsForEachModuleVersion verifies that a chain waits for each
+// version of a plugin. If the module cannot be fetched, the failure policy
+// applies and the fetch is retried.
 func TestChainWaitsForEachModuleVersion(t *testing.T) {
 	module, err := os.ReadFile("testdata/plugin.wasm")
 	if err != nil {
@@ -166,8 +170,8 @@ func TestChainWaitsForEachModuleVersion(t *testing.T) {
 	}
 }
 
-// By default, only an image tagged "latest" is pulled again when its WasmPlugin
-// changes.
+// TestPullPolicy verifies that by default only an image tagged "latest" is
+// pulled again when its WasmPlugin changes.
 func TestPullPolicy(t *testing.T) {
 	server := httptest.NewServer(http.NotFoundHandler())
 	defer server.Close()

@@ -20,8 +20,9 @@ import (
 	wasmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/wasm/v3"
 )
 
-// plugin is a module with its configuration, and the instances that run it. Envoy has one for each worker thread; here there is one, and another is added when all
-// are busy, up to as many as there are processors.
+// A plugin is a module with its configuration, and the instances that run it.
+// Envoy has one instance for each worker thread. A plugin here starts with one
+// instance and adds another when all are busy, up to GOMAXPROCS.
 type plugin struct {
 	host               *host
 	module             *module
@@ -30,20 +31,23 @@ type plugin struct {
 	environment        map[string]string
 	log                *slog.Logger
 
-	instances          atomic.Pointer[[]*instance]
-	mu                 sync.Mutex // held while instances are added or taken away
-	growing            atomic.Bool
-	closed             chan struct{} // closed when the plugin is not used any more
-	startErr           error         // why the last instance failed to start, at failedAt; guarded by mu
+	instances atomic.Pointer[[]*instance]
+	mu        sync.Mutex // held while adding or removing instances
+	growing   atomic.Bool
+	closed    chan struct{} // closed when the plugin is no longer used
+	// startErr is the error of the last instance that failed to start, at
+	// failedAt. Both are guarded by mu.
+	startErr           error
 	failedAt           time.Time
-	allowStopIteration bool          // allow_on_headers_stop_iteration
-	lastErrorLog       atomic.Int64  // when the last mistake was, in seconds
-	lastCallToken      atomic.Uint32 // of calls
-	callsInFlight      atomic.Int32  // calls
-	nextInstance       atomic.Uint32 // spreads those who wait over the instances
+	allowStopIteration bool         // allow_on_headers_stop_iteration
+	lastErrorLog       atomic.Int64 // Unix time in seconds
+	lastCallToken      atomic.Uint32
+	callsInFlight      atomic.Int32  // HTTP and gRPC calls
+	nextInstance       atomic.Uint32 // spreads waiting requests over instances
 }
 
-// newPlugin starts the first instance, which shows whether the plugin takes its configuration.
+// newPlugin creates a plugin and starts its first instance. It returns an error
+// if the plugin fails to start or rejects its configuration.
 func newPlugin(h *host, m *module, name string, c *wasmv3.PluginConfig) (*plugin, error) {
 	p := &plugin{
 		host: h, module: m, name: name, rootID: c.GetRootId(), vmID: c.GetVmConfig().GetVmId(),
@@ -67,7 +71,9 @@ func newPlugin(h *host, m *module, name string, c *wasmv3.PluginConfig) (*plugin
 	return p, p.addInstance()
 }
 
-// configuration is what a plugin reads: text and bytes as they are, a struct as JSON, the bytes of any other message.
+// configBytes returns a plugin's configuration in the form that the plugin
+// reads. A StringValue or a BytesValue is unwrapped, a Struct is encoded as
+// JSON, and any other message stays serialized.
 func configBytes(a *anypb.Any) ([]byte, error) {
 	if a == nil {
 		return nil, nil
@@ -96,7 +102,7 @@ func (p *plugin) moduleConfig() wazero.ModuleConfig {
 	return c
 }
 
-// lines logs what a plugin prints.
+// A logWriter writes a plugin's standard output or standard error to the log.
 type logWriter struct {
 	log   *slog.Logger
 	level slog.Level
@@ -104,12 +110,13 @@ type logWriter struct {
 
 func (l *logWriter) Write(b []byte) (int, error) {
 	if text := strings.TrimRight(string(b), "\n"); text != "" {
-		l.log.Log(nil, l.level, "wasm log: "+text) //nolint:staticcheck // no handler of ours asks for it
+		l.log.Log(nil, l.level, "wasm log: "+text) //nolint:staticcheck // our handlers do not use the context
 	}
 	return len(b), nil
 }
 
-// enter returns an instance that is free, with the caller inside.
+// acquireInstance returns a locked instance, preferably an idle one. If all
+// instances are busy, it may start another in the background, and waits.
 func (p *plugin) acquireInstance() (*instance, error) {
 	all := *p.instances.Load()
 	for _, in := range all {
@@ -136,14 +143,14 @@ func (p *plugin) acquireInstance() (*instance, error) {
 		if err != nil {
 			return nil, err
 		}
-		if in.lockIfHealthy() { // each call ends by itself
+		if in.lockIfHealthy() { // every call has an execution limit
 			return in, nil
 		}
 	}
 }
 
-// healthy returns a working instance, even if it is busy. It starts a new one
-// only if all are broken.
+// healthyInstance returns an instance that is not broken, even if it is busy.
+// It starts a new instance only if all are broken.
 func (p *plugin) healthyInstance() (*instance, error) {
 	// The lock is held while another instance starts, which can take seconds.
 	if in := p.anyHealthy(); in != nil {
@@ -167,7 +174,8 @@ func (p *plugin) anyHealthy() *instance {
 	return nil
 }
 
-// add starts another instance, and forgets those that are broken: the requests that they have know them.
+// addInstance starts another instance and removes broken instances from the
+// list. Requests that were using a broken instance keep their reference to it.
 func (p *plugin) addInstance() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -181,7 +189,8 @@ func (p *plugin) addInstanceLocked() (*instance, error) {
 		return nil, errors.New("the Wasm plugin was removed from the configuration")
 	default:
 	}
-	// Starting may take seconds, so queued requests share the result of a failure.
+	// Starting may take seconds, so queued requests share the result of a
+	// failure.
 	if p.startErr != nil && time.Since(p.failedAt) < time.Second {
 		return nil, p.startErr
 	}
@@ -195,7 +204,8 @@ func (p *plugin) addInstanceLocked() (*instance, error) {
 	return in, nil
 }
 
-// end is called when nothing uses the plugin any more.
+// shutDown shuts down all instances in the background. It is called when the
+// plugin is no longer used.
 func (p *plugin) shutDown() {
 	close(p.closed)
 	go func() {
@@ -207,7 +217,8 @@ func (p *plugin) shutDown() {
 	}()
 }
 
-// mistake logs what a plugin did wrong, at most once a second.
+// reportError counts a failure of the plugin, and logs it unless another
+// failure was logged in the same second.
 func (p *plugin) reportError(err error) {
 	p.host.Stats.Counter("wasm.failed").Inc()
 	now := time.Now().Unix()
@@ -216,7 +227,8 @@ func (p *plugin) reportError(err error) {
 	}
 }
 
-// unimplemented notes that the plugin has called something that is not here.
+// recordUnimplemented records that the plugin has called an unimplemented host
+// function. The first call of each function is logged.
 func (p *plugin) recordUnimplemented(function string) {
 	if _, known := p.module.unimplemented.LoadOrStore(function, true); !known {
 		p.log.Warn("Wasm plugin called an unimplemented host function", "function", function)
@@ -225,7 +237,8 @@ func (p *plugin) recordUnimplemented(function string) {
 	}
 }
 
-// notes are what the plugin has asked for in vain.
+// notes returns one note for each unimplemented host function that the module
+// has called.
 func (m *module) notes() (out []string) {
 	m.unimplemented.Range(func(key, _ any) bool {
 		out = append(out, fmt.Sprintf("the plugin called %s, which is not implemented", key))

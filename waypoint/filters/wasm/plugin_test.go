@@ -28,7 +28,8 @@ import (
 	wasmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/wasm/v3"
 )
 
-// file is a plugin whose module is a file of testdata.
+// filePluginConfig returns the configuration of a plugin whose module is a file
+// in testdata.
 func filePluginConfig(t testing.TB, name, config string) *httpv3.Wasm {
 	t.Helper()
 	packed, err := anypb.New(wrapperspb.String(config))
@@ -47,7 +48,7 @@ func filePluginConfig(t testing.TB, name, config string) *httpv3.Wasm {
 	}
 }
 
-// text collects a log.
+// A logBuffer collects log output. It is safe for concurrent use.
 type logBuffer struct {
 	mu sync.Mutex
 	b  bytes.Buffer
@@ -60,7 +61,8 @@ func (w *logBuffer) Write(p []byte) (int, error) {
 }
 func (w *logBuffer) String() string { w.mu.Lock(); defer w.mu.Unlock(); return w.b.String() }
 
-// compiled waits until a plugin is there, or is known not to come.
+// compilePlugin compiles a plugin's filter, and waits until the plugin has
+// either started or failed.
 func compilePlugin(
 	t testing.TB, c filter.Compiler[filter.HTTP], name string, config proto.Message,
 ) (filter.HTTP, error) {
@@ -88,7 +90,7 @@ func startPlugin(t testing.TB, config string) (*httpFilter, *logBuffer) {
 	return startPluginWithLimit(t, config, nil)
 }
 
-// startWithin is like start, but sets the proxy's memory limit.
+// startPluginWithLimit is like startPlugin, but sets the proxy's memory limit.
 func startPluginWithLimit(t testing.TB, config string, memoryLimit func() int64) (*httpFilter, *logBuffer) {
 	t.Helper()
 	log := &logBuffer{}
@@ -102,7 +104,8 @@ func startPluginWithLimit(t testing.TB, config string, memoryLimit func() int64)
 	return f.(*httpFilter), log
 }
 
-// What a plugin does with a request's head, by the header x-do; see testdata/rust.
+// TestRequestHeaderActions verifies the actions that a plugin can take on
+// request headers. The x-do header selects the action; see testdata/rust.
 func TestRequestHeaderActions(t *testing.T) {
 	f, log := startPlugin(t, "hello")
 	for do, want := range map[string]string{
@@ -148,7 +151,8 @@ func TestRequestHeaderActions(t *testing.T) {
 	}
 }
 
-// read is what comes out of a source.
+// readBodyOrError returns the contents of s, or the error message if reading
+// fails.
 func readBodyOrError(t *testing.T, s filter.BodySource) string {
 	t.Helper()
 	b := new(bytes.Buffer)
@@ -158,7 +162,8 @@ func readBodyOrError(t *testing.T, s filter.BodySource) string {
 	return b.String()
 }
 
-// Plugins hold bodies back, change them, and answer while one is on its way.
+// TestPluginModifiesBodies verifies that a plugin can buffer and change bodies,
+// and can send a local reply while a body streams.
 func TestPluginModifiesBodies(t *testing.T) {
 	f, _ := startPlugin(t, "")
 	for do, want := range map[string]string{
@@ -187,7 +192,9 @@ func TestPluginModifiesBodies(t *testing.T) {
 	}
 }
 
-// Properties tell of the request and of the answer's head, while the plugin looks at that, and at its body.
+// TestResponseProperties verifies that the request's and the response's
+// properties are available in both the response headers callback and the body
+// callback.
 func TestResponseProperties(t *testing.T) {
 	f, _ := startPlugin(t, "")
 	x := filtertest.New("GET", "/", "x-a: 1")
@@ -206,7 +213,8 @@ func TestResponseProperties(t *testing.T) {
 	}
 }
 
-// A plugin may add trailers where a body ends.
+// TestPluginAddsTrailer verifies that a plugin can add trailers at the end of a
+// body.
 func TestPluginAddsTrailer(t *testing.T) {
 	f, _ := startPlugin(t, "")
 	x := filtertest.New("GET", "/", "x-do: trailer")
@@ -226,9 +234,12 @@ func TestPluginAddsTrailer(t *testing.T) {
 	}
 }
 
-// A plugin that panics, loops or grows ends its own request as its policy says, soon, and others go on.
+// TestPluginFailureIsIsolated verifies that a plugin that panics, loops or
+// exhausts its memory promptly ends that request according to its failure
+// policy, while other requests continue.
 func TestPluginFailureIsIsolated(t *testing.T) {
-	// Growing to the default limit takes most of a minute under the race detector.
+	// Growing to the default limit takes most of a minute under the race
+	// detector.
 	f, log := startPluginWithLimit(t, "", mebibytes(256))
 	for do, want := range map[string]string{
 		"panic": "unreachable", "loop": "exceeded its execution limit", "grow": "exceeded its memory limit",
@@ -274,7 +285,7 @@ func TestInvalidPluginIsRejected(t *testing.T) {
 	}
 }
 
-// A plugin's timer runs until nobody uses the plugin any more.
+// TestTickCallbackRuns verifies that a plugin's timer calls proxy_on_tick.
 func TestTickCallbackRuns(t *testing.T) {
 	f, _ := startPlugin(t, "tick")
 	for end := time.Now().Add(time.Minute); ; time.Sleep(5 * time.Millisecond) {
@@ -289,9 +300,10 @@ func TestTickCallbackRuns(t *testing.T) {
 	}
 }
 
-// What a plugin in Rust costs that reads one header of a request and adds another.
+// BenchmarkPlugin measures a Rust plugin that reads one request header and adds
+// another.
 func BenchmarkPlugin(b *testing.B) {
-	defer debug.SetGCPercent(debug.SetGCPercent(800)) // a waypoint's young heap is collected as rarely
+	defer debug.SetGCPercent(debug.SetGCPercent(800)) // a waypoint collects garbage as rarely
 	f, _ := startPlugin(b, "")
 	x := filtertest.New("GET", "/", "x-do: add", "x-a: 1")
 	b.ReportAllocs()
@@ -303,7 +315,8 @@ func BenchmarkPlugin(b *testing.B) {
 	}
 }
 
-// A list of pairs is read as it was written, and other bytes are refused or read within their bounds.
+// FuzzPairs verifies that decodePairs rejects its input or reads it within
+// bounds, and that a decoded list survives a round trip.
 func FuzzPairs(f *testing.F) {
 	writePairs := func(list [][2]string) []byte {
 		var all [][2][]byte

@@ -8,10 +8,12 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// state begins the names of what plugins set, in the filter state.
+// filterStatePrefix starts the filter state keys of the properties that plugins
+// set.
 const filterStatePrefix = "wasm."
 
-// maxState is how much a plugin may set for one request, in bytes, each time counted with entry more.
+// maxPropertyBytes limits the total size of the properties that a plugin may
+// set for one request. Each write counts its name, its value and entryOverhead.
 const maxPropertyBytes = 64 << 10
 
 func getProperty(in *instance, a []uint64) abiStatus {
@@ -65,7 +67,7 @@ func (in *instance) property(path []string) ([]byte, bool) {
 	case "connection_id":
 		return in.plugin.host.CEL.Raw(r, "connection", "id")
 	case "cluster_name", "cluster_metadata", "route_name", "route_metadata", "upstream_host_metadata",
-		"listener_metadata": // as attributes they are under xds
+		"listener_metadata": // these attributes are under xds
 		path = append([]string{"xds"}, path...)
 		fallthrough
 	case "xds":

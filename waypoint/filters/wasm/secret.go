@@ -19,22 +19,26 @@ import (
 	networkv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/wasm/v3"
 )
 
-// forAgent begins the names of variables in a plugin's environment that istiod writes for Istio's agent, which fetches the plugin's image. Here the waypoint
-// does. No plugin sees them.
+// agentEnvPrefix starts the names of the plugin environment variables that
+// istiod sets for Istio's agent, which fetches plugin images for Envoy. This
+// proxy fetches the images itself. The variables are not passed to plugins.
 const agentEnvPrefix = "ISTIO_META_"
 
-// pullSecret is the one that has the credentials of the image's registry, in clear.
+// pullSecretEnv is the environment variable that holds the credentials for the
+// image's registry, in plain text.
 const pullSecretEnv = agentEnvPrefix + "WASM_IMAGE_PULL_SECRET"
 
-// Secrets keeps the pull secrets of plugins' images, so that the configuration, which people can look at, has only their names. The zero value is ready for use, from any
-// goroutine.
+// Secrets stores the pull secrets of plugin images, so that the configuration,
+// which operators can inspect, contains only opaque names for them. The zero
+// value is ready to use. It is safe for concurrent use.
 type Secrets struct {
 	mu      sync.Mutex
 	hmacKey []byte
 	byName  map[string]string
 }
 
-// hide keeps a secret and returns its name, which is the same for the same secret and tells nothing of it.
+// store stores a secret and returns its name. The same secret always gets the
+// same name, and the name reveals nothing about the secret.
 func (s *Secrets) store(secret string) string {
 	if secret == "" {
 		return ""
@@ -52,7 +56,7 @@ func (s *Secrets) store(secret string) string {
 	return name
 }
 
-// find returns the secret of that name; empty: there is none.
+// lookup returns the secret with the given name, or "" if there is none.
 func (s *Secrets) lookup(name string) string {
 	if s == nil {
 		return ""
@@ -62,18 +66,21 @@ func (s *Secrets) lookup(name string) string {
 	return s.byName[name]
 }
 
-// Hide returns an extension (TypedExtensionConfig, serialised) with names in the place of secrets.
+// Redact stores the pull secret in extension, a serialized
+// TypedExtensionConfig, and returns the extension with the secret replaced by
+// its name.
 func (s *Secrets) Redact(extension []byte) []byte {
 	if !bytes.Contains(extension, []byte(pullSecretEnv)) {
 		return extension
 	}
 	c := &corev3.TypedExtensionConfig{}
 	if proto.Unmarshal(extension, c) != nil {
-		return extension // it is refused, and shown by its size alone
+		// An invalid extension is rejected later, and only its size is shown.
+		return extension
 	}
 	plugin, err := c.GetTypedConfig().UnmarshalNew()
 	if err != nil {
-		return extension // likewise
+		return extension // rejected later, as above
 	}
 	hide := func(env map[string]string) {
 		if secret, ok := env[pullSecretEnv]; ok {
@@ -91,16 +98,18 @@ func (s *Secrets) Redact(extension []byte) []byte {
 		s.redactStruct(p.GetValue())
 	}
 	if c.TypedConfig, err = anypb.New(plugin); err != nil {
-		return nil // rather nothing than a secret
+		return nil // do not risk leaking the secret
 	}
 	clean, err := proto.MarshalOptions{Deterministic: true}.Marshal(c)
 	if err != nil {
-		return nil // likewise
+		return nil // do not risk leaking the secret
 	}
 	return clean
 }
 
-// hideIn does the same where the configuration is JSON, in which names may be spelled in two ways.
+// redactStruct replaces pull secrets with their names in a configuration given
+// as JSON. It searches all nested structs, because JSON field names have two
+// spellings.
 func (s *Secrets) redactStruct(c *structpb.Struct) {
 	for name, v := range c.GetFields() {
 		if name == pullSecretEnv {

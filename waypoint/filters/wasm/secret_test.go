@@ -17,7 +17,9 @@ import (
 	wasmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/wasm/v3"
 )
 
-// The pull secret goes, in each form in which a plugin comes, and all else stays. Whoever has its name finds it.
+// TestRedactRemovesPullSecret verifies that the pull secret is removed from
+// each form of plugin configuration, that nothing else changes, and that the
+// secret can be looked up by its name.
 func TestRedactRemovesPullSecret(t *testing.T) {
 	secrets := &Secrets{}
 	plugin := func(env map[string]string) *wasmv3.PluginConfig {

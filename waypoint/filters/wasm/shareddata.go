@@ -6,14 +6,16 @@ import (
 	"sync"
 )
 
-// maxShared bounds what plugins share with each other, in bytes: names, values, and what waits in queues. Each of these counts for entry bytes more, which is about what it
-// takes when it is empty.
+// maxSharedBytes limits the data that plugins share with each other: names,
+// values and queued messages. Each item is charged entryOverhead extra bytes,
+// which is about the memory that an empty item uses.
 const (
 	maxSharedBytes = 64 << 20
 	entryOverhead  = 128
 )
 
-// shared is what plugins share: values by name, and queues. Plugins see those of their own vm_id. It may be used from any goroutine.
+// A sharedStore holds the key-value data and the queues that plugins share.
+// Both are scoped by vm_id. It is safe for concurrent use.
 type sharedStore struct {
 	mu     sync.Mutex
 	values map[[2]string]sharedValue // by vm_id and name
@@ -23,18 +25,20 @@ type sharedStore struct {
 
 type sharedValue struct {
 	value []byte
-	cas   uint32 // changes with each change
+	cas   uint32 // incremented by each write
 }
 
-// queue passes messages from plugins to the one that has registered it.
+// A sharedQueue passes messages from any plugin to the instance that has
+// registered the queue.
 type sharedQueue struct {
 	vmID, name  string
 	messages    [][]byte
-	consumer    *instance // that has registered it last
-	unannounced int       // messages of which it has not been told yet
+	consumer    *instance // the instance that registered it last
+	unannounced int       // messages not yet announced to consumer
 }
 
-// announce tells the plugin of a queue of each message, one after the other.
+// notifyConsumer calls proxy_on_queue_ready in the consumer of q once for each
+// message, sequentially, until no message is unannounced.
 func (s *sharedStore) notifyConsumer(q *sharedQueue, token uint64) {
 	for more := true; more; {
 		s.mu.Lock()
@@ -48,7 +52,8 @@ func (s *sharedStore) notifyConsumer(q *sharedQueue, token uint64) {
 	}
 }
 
-// hold counts bytes. false: there are too many.
+// reserve adds more bytes to the size of the shared data, or releases memory if
+// more is negative. It returns false if the size would exceed a limit.
 func (s *sharedStore) reserve(pool *memoryPool, more int) bool {
 	if more <= 0 {
 		pool.release(int64(-more))
@@ -79,7 +84,7 @@ func setSharedData(in *instance, a []uint64) abiStatus {
 	name := in.readBytes(a[0], a[1])
 	value := in.readBytes(a[2], a[3])
 	all, key, cas := &in.plugin.host.sharedData, [2]string{in.plugin.vmID, string(name)},
-		uint32(a[4]) //nolint:gosec // it has 32 bits
+		uint32(a[4]) // a 32-bit argument
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	old, exists := all.values[key]
@@ -100,18 +105,21 @@ func setSharedData(in *instance, a []uint64) abiStatus {
 	return statusOK
 }
 
-// token is that of a queue by its name; 0: there is none.
+// queueToken returns the token of the queue with the given vm_id and name, or 0
+// if there is none.
 func (s *sharedStore) queueToken(vm, name string) uint32 {
 	return uint32(1 + slices.IndexFunc(s.queues, func(q *sharedQueue) bool {
 		return q.vmID == vm && q.name == name
-	})) //nolint:gosec // few
+	})) // there are few queues
 }
 
 func registerQueue(in *instance, a []uint64) abiStatus {
 	all, name := &in.plugin.host.sharedData, string(in.readBytes(a[0], a[1]))
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	if all.queueToken(in.plugin.vmID, name) == 0 { // else another instance has made it, or an older configuration
+	// Otherwise another instance or an older configuration has created the
+	// queue.
+	if all.queueToken(in.plugin.vmID, name) == 0 {
 		if !all.reserve(in.plugin.host.memory, len(name)+entryOverhead) {
 			return in.failOnLimit("shared data")
 		}
@@ -132,7 +140,7 @@ func resolveQueue(in *instance, a []uint64) abiStatus {
 	return statusNotFound
 }
 
-// queue finds a queue by its token.
+// queueByToken returns the queue with the given token, or nil if there is none.
 func (s *sharedStore) queueByToken(token uint64) *sharedQueue {
 	if token > 0 && token <= uint64(len(s.queues)) {
 		return s.queues[token-1]

@@ -10,9 +10,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// quickStart is how long the config compiler waits for a plugin to start. Most
-// start within milliseconds, and take effect with the push that configures them.
-// For a slower one, only its own filter chains wait.
+// quickStartTimeout is how long the configuration compiler waits for a plugin
+// to start. Most plugins start within milliseconds, and take effect with the
+// push that configures them. A slower plugin delays only its own filter chains.
 const quickStartTimeout = 250 * time.Millisecond
 
 // A startup creates a filter in the background. Filters keep their startup
@@ -20,7 +20,7 @@ const quickStartTimeout = 250 * time.Millisecond
 type startup struct {
 	result    atomic.Pointer[startupResult] // nil until the first attempt ends
 	awaited   atomic.Bool                   // a chain has been compiled without a filter
-	firstDone chan struct{}                 // closed when outcome is set
+	firstDone chan struct{}                 // closed when result is first set
 }
 
 type startupResult struct {
@@ -28,15 +28,16 @@ type startupResult struct {
 	err    error
 }
 
-// startupKey identifies a plugin: the filter's name and configuration, and the
-// module, which is nil for a Go filter.
+// A startupKey identifies a plugin by the filter's name and configuration, and
+// by its module. The module is nil for a Go filter.
 type startupKey struct {
 	config string
 	module *module
 }
 
-// start returns the filter that create makes for key, or a *waitError if it is
-// not available. The filter must hold on to the startup that create is given.
+// startFilter returns the filter that create builds for key, or a *waitError if
+// the filter is not available. The filter must keep a reference to the startup
+// that is passed to create.
 func (h *host) startFilter(
 	key startupKey, name string, create func(*startup) (filter.HTTP, error),
 ) (filter.HTTP, error) {
@@ -75,8 +76,9 @@ func (h *host) startFilter(
 	return got.filter, nil
 }
 
-// keepStarting calls create. If memory is short, it tries again for as long as
-// the plugin is configured, because a previous version may still hold memory.
+// startWithRetry calls create. If there is not enough memory, it retries for as
+// long as the plugin is configured, because a previous version of the plugin
+// may still hold memory.
 func (h *host) startWithRetry(s *startup, create func(*startup) (filter.HTTP, error)) {
 	target := weak.Make(s)
 	for pause := h.retryDelay / 10; s != nil && h.attemptStart(s, create); pause = min(2*pause, maxRetryDelay) {
@@ -86,7 +88,8 @@ func (h *host) startWithRetry(s *startup, create func(*startup) (filter.HTTP, er
 	}
 }
 
-// attempt publishes the result of create, and reports whether to try again.
+// attemptStart calls create, stores its result in s, and reports whether to
+// retry.
 func (h *host) attemptStart(s *startup, create func(*startup) (filter.HTTP, error)) (retry bool) {
 	got := &startupResult{err: errors.New("the plugin exited during startup")}
 	defer func() {
@@ -106,7 +109,8 @@ func (h *host) attemptStart(s *startup, create func(*startup) (filter.HTTP, erro
 	return isOutOfMemory(got.err)
 }
 
-// waitError explains why there is no filter yet.
+// A waitError explains why a plugin's filter is not available yet, and holds
+// the [filter.Pending] that signals a change.
 type waitError struct {
 	error
 	pending *filter.Pending

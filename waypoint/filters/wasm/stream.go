@@ -14,47 +14,59 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// stream is a request in its plugin: a context, in the words of the ABI. It stays in one instance, and its fields belong to who is inside of that.
+// A streamContext is the state of one request in a plugin, which the ABI calls
+// a stream context. It stays in one instance, and its fields are guarded by
+// that instance's lock.
 type streamContext struct {
 	f        *httpFilter
 	x        *filter.Exchange
 	instance *instance
 	id       uint32
-	// sides are the request and its answer.
+	// messages holds the state of the request and of the response, indexed by
+	// direction.
 	messages [2]messageState
-	// here: the request's own goroutine is inside, or waits for the plugin. Only then the exchange may be touched.
+	// ownsExchange is true while the request's own goroutine is running in the
+	// instance or waiting for the plugin. The exchange x may be used only then.
 	ownsExchange bool
-	// seen is the record as it was when the last head went on, for events of bodies: these may come on another goroutine.
+	// recordSnapshot is a copy of the telemetry record from when the last
+	// headers were forwarded. Body callbacks use it, because they may run on
+	// another goroutine.
 	recordSnapshot *telemetry.Record
-	// logging: the request is over. Both heads can be read, and nothing be changed.
+	// logging is true once the request has ended. The plugin can then read the
+	// request and response headers, but cannot change anything.
 	logging       bool
-	properties    map[string]string // what set_property has set
-	propertyBytes int               // how much that was
-	// added counts the bytes of headers and local responses from the plugin.
-	// memory reserves them, and is nil until it is needed.
+	properties    map[string]string // set by proxy_set_property
+	propertyBytes int               // see maxPropertyBytes
+	// addedBytes is the size of the headers and local replies that the plugin
+	// has added. memory reserves these bytes, and is nil until it is needed.
 	addedBytes int
 	memory     *filter.Reservation
 	// bodyBytes is the size of the bodies that the plugin has seen.
 	bodyBytes int
 	reply     *filter.Reply
-	// closed: the plugin ends the request without an answer.
+	// closeRequested is true if the plugin has called proxy_close_stream.
+	// finished is true once the request has ended.
 	closeRequested, finished bool
-	// off: the plugin has failed, and its policy lets the request go on without it. Bodies ask for that from outside.
+	// bypassed is true if the plugin has failed and its failure policy lets the
+	// request continue without it. It is atomic because bodies read it without
+	// the instance's lock.
 	bypassed atomic.Bool
-	// ended is over, for the request's own goroutine.
+	// finishCalled is like finished, but is used only by the request's own
+	// goroutine, without the lock.
 	finishCalled bool
 }
 
-// side is one direction of a request.
+// A messageState is the state of the request or of the response in a stream
+// context.
 type messageState struct {
-	head       *message.Head       // nil: it has gone on, or has not come
-	trailers   *header.Fields      // likewise
-	pluginBody *pluginBody         // carries the body; nil until it is taken
-	body       *[]byte             // the piece that is on its way, or all that is held back
-	memory     *filter.Reservation // for body
-	lastStatus uint32              // what the last callback returned
-	resumed    bool                // the plugin has said that it goes on
-	wake       chan struct{}       // there is news for who rests
+	head       *message.Head       // nil unless the plugin is processing it
+	trailers   *header.Fields      // nil unless the plugin is processing them
+	pluginBody *pluginBody         // nil until the body is taken
+	body       *[]byte             // the current chunk and any paused bytes
+	memory     *filter.Reservation // reserves body
+	lastStatus uint32              // result of the last callback
+	resumed    bool                // the plugin has resumed the message
+	wake       chan struct{}       // signaled by wakeUp
 }
 
 const (
@@ -64,7 +76,8 @@ const (
 
 var errInstanceTerminated = errors.New("the plugin instance terminated and lost the request's state")
 
-// join gives the request a context in an instance that the caller is inside of.
+// createContext creates the request's context in the instance in. The caller
+// must hold the instance's lock.
 func (s *streamContext) createContext(in *instance) error {
 	in.lastContextID++
 	s.instance, s.id = in, in.lastContextID
@@ -73,8 +86,11 @@ func (s *streamContext) createContext(in *instance) error {
 	return err
 }
 
-// back gets into the request's instance. If that is broken the request begins anew in another one: that sees the request's head again, and nothing comes of what it does
-// with it. The stream from before stays with the bodies that know it.
+// lockOrMigrate locks the request's instance and returns s. If that instance is
+// broken, it returns a new stream context in another instance, which it has
+// locked. The new context sees a copy of the request headers, and anything that
+// the plugin does with them is discarded. Bodies that already use s keep using
+// it.
 func (s *streamContext) lockOrMigrate() (*streamContext, error) {
 	if s.instance.lockIfHealthy() {
 		s.ownsExchange = true
@@ -101,7 +117,8 @@ func (s *streamContext) lockOrMigrate() (*streamContext, error) {
 	return migrated, nil
 }
 
-// lines0 counts those of a head, as plugins are told.
+// countHeaders returns the number of headers in h as it is reported to plugins,
+// including pseudo-headers.
 func countHeaders(h *message.Head) (n uint64) {
 	for _, p := range [...]string{h.Authority, h.Path, h.Method, h.Scheme, h.Upgrade, h.Connection} {
 		if p != "" {
@@ -111,10 +128,13 @@ func countHeaders(h *message.Head) (n uint64) {
 	if h.Status != 0 {
 		n++
 	}
-	return n + uint64(h.Fields.Len()) //nolint:gosec // never negative
+	return n + uint64(h.Fields.Len()) // never negative
 }
 
-// show tells the plugin of a part of one side, which has that size. paused: it holds that back, and has sent no answer.
+// invokeCallback calls the plugin's headers, body or trailers callback e for
+// one direction. size is the number of headers or bytes, and last marks the end
+// of the message. It reports whether the plugin has paused the message without
+// sending a local reply.
 func (s *streamContext) invokeCallback(
 	direction int, e pluginCallback, size uint64, last bool,
 ) (paused bool, err error) {
@@ -127,7 +147,8 @@ func (s *streamContext) invokeCallback(
 	return result != 0 && s.reply == nil && !s.messages[direction].resumed, err
 }
 
-// heads shows the plugin a head, and waits if it wants to.
+// processHeaders passes the headers h to the plugin. If the plugin pauses the
+// message, it waits until the plugin resumes or ends it.
 func (s *streamContext) processHeaders(direction int, h *message.Head) error {
 	d := &s.messages[direction]
 	d.head, d.resumed = h, false
@@ -148,20 +169,22 @@ func (s *streamContext) processHeaders(direction int, h *message.Head) error {
 // headers, if allow_on_headers_stop_iteration is set.
 const statusStopIteration = 1
 
-// takeBody routes the body of the current message through the plugin.
+// takeBody detaches the body of the current message, if that has not happened
+// yet, and returns the pluginBody that streams it through the plugin.
 func (s *streamContext) takeBody(direction int) *pluginBody {
 	d := &s.messages[direction]
 	if d.pluginBody == nil {
 		if s.memory == nil {
-			s.memory = s.x.Reserve() // Body callbacks cannot touch the exchange.
+			// Body callbacks cannot touch the exchange.
+			s.memory = s.x.Reserve()
 		}
 		d.pluginBody = newPluginBody(s, direction, s.x.TakeBody())
 	}
 	return d.pluginBody
 }
 
-// readWhilePaused passes the body to the plugin while the headers are paused. It
-// returns when the plugin lets the message continue, or ends it.
+// readWhilePaused passes the body to the plugin while the headers are paused.
+// It returns when the plugin resumes or ends the message.
 func (s *streamContext) readWhilePaused(direction int) error {
 	b := s.takeBody(direction)
 	b.holdsHeaders, b.wake = true, s.wakeChannel(direction)
@@ -188,11 +211,14 @@ func (s *streamContext) readWhilePaused(direction int) error {
 	return nil
 }
 
-// rest leaves the instance until the plugin says that this side goes on, or ends the request; until the instance breaks, or wait ends with an error.
+// waitForResume unlocks the instance and waits until the plugin resumes the
+// given direction or ends the request. It returns an error if the instance
+// breaks or wait fails. The instance is locked again on return.
 func (s *streamContext) waitForResume(direction int, wait func(woken <-chan struct{}) error) error {
 	d := &s.messages[direction]
 	woken := s.wakeChannel(direction)
-	for !d.resumed && !s.closeRequested && s.reply == nil { // news may be for the other side, or from before
+	// A wake-up may be stale or for the other direction.
+	for !d.resumed && !s.closeRequested && s.reply == nil {
 		if s.instance.broken.Load() {
 			return s.instance.terminatedError()
 		}
@@ -206,7 +232,8 @@ func (s *streamContext) waitForResume(direction int, wait func(woken <-chan stru
 	return nil
 }
 
-// news returns what tells of news for one side, to who is inside.
+// wakeChannel returns the channel that wakeUp signals for the given direction.
+// The caller must hold the instance's lock.
 func (s *streamContext) wakeChannel(direction int) <-chan struct{} {
 	if s.messages[direction].wake == nil {
 		s.messages[direction].wake = make(chan struct{}, 1)
@@ -214,12 +241,13 @@ func (s *streamContext) wakeChannel(direction int) <-chan struct{} {
 	return s.messages[direction].wake
 }
 
-// wakeUp tells those who rest that there is news.
+// wakeUp wakes the goroutines that are waiting for the plugin to resume or end
+// the request.
 func (s *streamContext) wakeUp() {
 	for i := range s.messages {
 		select {
 		case s.messages[i].wake <- struct{}{}:
-		default: // nobody rests, or somebody has been told
+		default: // no waiter, or already signaled
 		}
 	}
 }
@@ -237,12 +265,16 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		err = s.processHeaders(dirRequest, x.Request)
 	}
 	if err != nil {
-		x.SetLocal(f, nil) // the answer is the proxy's own: to see that, the plugin would see again what it has failed at
+		// Skip the plugin for the local reply. To process it, a new instance
+		// would have to see the request that has just made the plugin fail.
+		x.SetLocal(f, nil)
 	}
 	return s.finishHeaders(dirRequest, err)
 }
 
-// sendOn leaves the instance when the plugin is through with a head, or has failed at it. The body follows through the plugin, if that wants to see it.
+// finishHeaders unlocks the instance after the plugin has processed the headers
+// or failed with err, and returns the filter's action. If the plugin has body
+// or trailer callbacks, it routes the body through the plugin.
 func (s *streamContext) finishHeaders(direction int, err error) filter.Action {
 	reply, has, e := s.takeReply(), &s.f.plugin.module.hasCallback, messageCallbacks[direction]
 	if err == nil && reply == nil && s.x.HasBody() &&
@@ -255,7 +287,8 @@ func (s *streamContext) finishHeaders(direction int, err error) filter.Action {
 	return s.filterAction(reply, err)
 }
 
-// settle says what becomes of the message after the plugin's answer, or its error.
+// filterAction returns the filter's action for the plugin's local reply or its
+// error. Both may be nil.
 func (s *streamContext) filterAction(reply *filter.Reply, err error) filter.Action {
 	if errors.Is(err, callout.ErrAborted) {
 		return filter.Abandon
@@ -269,7 +302,9 @@ func (s *streamContext) filterAction(reply *filter.Reply, err error) filter.Acti
 	return filter.Continue
 }
 
-// record is the request's, with the answer's head if the plugin is looking at that: the record itself has it only when it has been sent.
+// record returns the request's telemetry record. While the plugin is processing
+// the response, it returns a copy that includes the response headers, because
+// the record gets them only after they have been sent.
 func (s *streamContext) record() *telemetry.Record {
 	h := s.x.Response
 	if h == nil || s.logging {
@@ -280,7 +315,7 @@ func (s *streamContext) record() *telemetry.Record {
 	return &r
 }
 
-// remember keeps a copy of the record for the events of a body.
+// snapshotRecord stores a copy of the telemetry record for body callbacks.
 func (s *streamContext) snapshotRecord() {
 	copyOf := func(h *message.Head) *message.Head {
 		out := &message.Head{}
@@ -295,7 +330,9 @@ func (s *streamContext) snapshotRecord() {
 	s.recordSnapshot = &seen
 }
 
-// take returns the answer of a request that the plugin has ended: its own, or one for a request that it has closed without any.
+// takeReply returns and clears the local reply that the plugin has sent. It
+// returns a 503 if the plugin has closed the stream without a reply, and nil if
+// the request continues.
 func (s *streamContext) takeReply() (r *filter.Reply) {
 	if r, s.reply = s.reply, nil; r == nil && s.closeRequested {
 		r = newLocalReply(s.f.plugin, http.StatusServiceUnavailable, "wasm_close_stream", "", nil, 14)
@@ -317,7 +354,8 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 	s.finishHeaders(dirResponse, s.processHeaders(dirResponse, x.Response))
 }
 
-// Finish implements [filter.Finisher]: the plugin may log the request.
+// Finish implements [filter.Finisher]. It calls proxy_on_log and deletes the
+// request's context.
 func (f *httpFilter) Finish(x *filter.Exchange) {
 	s, _ := x.Local(f).(*streamContext)
 	if s == nil {
@@ -327,7 +365,8 @@ func (f *httpFilter) Finish(x *filter.Exchange) {
 	s.finish(true)
 }
 
-// end is called for a request that has only been asked about, too.
+// end is the request's OnEnd callback. It deletes the request's context without
+// calling proxy_on_log, unless Finish has already deleted it.
 func (s *streamContext) end() { s.finish(false) }
 
 func (s *streamContext) finish(log bool) {
@@ -335,7 +374,7 @@ func (s *streamContext) finish(log bool) {
 		return
 	}
 	s.finishCalled = true
-	if !s.instance.lockIfHealthy() { // what it knew of the request is lost anyway
+	if !s.instance.lockIfHealthy() { // the request's state is already lost
 		return
 	}
 	defer s.instance.unlock()
@@ -353,7 +392,9 @@ func (s *streamContext) finish(log bool) {
 	delete(s.instance.streams, s.id)
 }
 
-// failed is the answer to a request at which the plugin has failed; nil: by its policy the request goes on without it.
+// failureReply reports the plugin's failure err and returns the local reply for
+// the request. It returns nil if the failure policy lets the request continue
+// without the plugin.
 func (s *streamContext) failureReply(err error) *filter.Reply {
 	f := s.f
 	f.plugin.reportError(err)
@@ -368,7 +409,8 @@ func (s *streamContext) failureReply(err error) *filter.Reply {
 	}
 }
 
-// answered is the reply that a plugin sends in the place of the endpoint.
+// newLocalReply returns a local reply that the plugin p sends instead of an
+// upstream response. grpc is used as the gRPC status if it is a valid code.
 func newLocalReply(p *plugin, status int, details, body string, headers []string, grpc uint32) *filter.Reply {
 	r := &filter.Reply{
 		Status: status, Body: body, Details: strings.Join(strings.Fields(details), "_"), Headers: headers,

@@ -2,14 +2,15 @@ package wasm
 
 import "github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
 
-// goOn is proxy_continue_stream: a message that the plugin has paused goes on.
+// continueStream implements proxy_continue_stream, which resumes a request or
+// response that the plugin has paused.
 func continueStream(in *instance, a []uint64) abiStatus {
 	s, streamType := in.currentStream, a[0]
 	switch {
 	case streamType > 3:
 		return statusBadArgument
 	case streamType > dirResponse:
-		return statusUnimplemented // TCP
+		return statusUnimplemented // TCP stream types
 	case s != nil:
 		s.messages[streamType].resumed = true
 		s.wakeUp()
@@ -17,14 +18,15 @@ func continueStream(in *instance, a []uint64) abiStatus {
 	return statusOK
 }
 
-// closeStream ends the request without an answer.
+// closeStream implements proxy_close_stream, which ends the request without a
+// response from the plugin. The client gets a 503.
 func closeStream(in *instance, a []uint64) abiStatus {
 	s, streamType := in.currentStream, a[0]
 	switch {
 	case streamType > 3:
 		return statusBadArgument
 	case streamType <= dirResponse && s != nil:
-		s.closeRequested = true // both sides, whichever it names: as in Envoy
+		s.closeRequested = true // closes both directions, as in Envoy
 		s.wakeUp()
 	}
 	return statusOK
@@ -37,7 +39,7 @@ func clearRouteCache(in *instance, _ []uint64) abiStatus {
 	return statusOK
 }
 
-// answerItself is proxy_send_local_response.
+// sendLocalResponse implements proxy_send_local_response.
 func sendLocalResponse(in *instance, a []uint64) abiStatus {
 	details := in.readBytes(a[1], a[2])
 	body := in.readBytes(a[3], a[4])
@@ -49,7 +51,7 @@ func sendLocalResponse(in *instance, a []uint64) abiStatus {
 	}
 	s := in.currentStream
 	if s == nil || s.logging || s.finished {
-		return statusOK // Envoy says so, too
+		return statusOK // as in Envoy
 	}
 	if !in.reserveAddedBytes(len(details) + len(body) + len(packed)) {
 		return statusInternalFailure
@@ -59,7 +61,7 @@ func sendLocalResponse(in *instance, a []uint64) abiStatus {
 		headers = callout.AppendHeader(headers, h[0], h[1])
 	}
 	s.reply = newLocalReply(in.plugin, int(status), string(details), string(body), headers,
-		uint32(a[7])) //nolint:gosec // they have 32 bits
+		uint32(a[7])) // 32-bit arguments
 	s.wakeUp()
 	return statusOK
 }

@@ -1,10 +1,10 @@
-// Command bench measures this project's waypoint beside a real Envoy; see package bench.
+// Command bench compares gowaypoint with a real Envoy; see package bench.
 //
-//	go run ./bench/cmd/bench                         # the rows that targets are about, three rounds
-//	go run ./bench/cmd/bench -set full               # all rows
-//	go run ./bench/cmd/bench -rows 4x99 -seconds 5   # one row
-//	go run ./bench/cmd/bench -rows growth            # what costs grow with
-//	go run ./bench/cmd/bench -check                  # fails when a target is missed
+//	go run ./bench/cmd/bench                        # the rows with targets, three rounds
+//	go run ./bench/cmd/bench -set full              # all rows
+//	go run ./bench/cmd/bench -rows 4x99 -seconds 5  # one row
+//	go run ./bench/cmd/bench -rows growth           # how costs grow with mesh size
+//	go run ./bench/cmd/bench -check                 # fail if a target is missed
 //	go run ./bench/cmd/bench -subjects envoy,nethttp,waypoint
 package main
 
@@ -101,7 +101,7 @@ func run(ctx context.Context, o options) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = os.RemoveAll(tmp) }() // the system cleans its temporary directory
+	defer func() { _ = os.RemoveAll(tmp) }() // best-effort cleanup
 	root, err := proxyproc.ModuleRoot(ctx)
 	if err != nil {
 		return err
@@ -130,7 +130,8 @@ func run(ctx context.Context, o options) error {
 		report.Growth = append(report.Growth, left)
 	}
 	report.Summarize()
-	// A miss may be the machine's: whoever else was busy then. The medians of more rounds tell.
+	// Other processes on the machine may have caused a miss. Run more rounds of
+	// the affected rows, so that their medians are more reliable.
 	for more := 0; o.check && measured == nil && more < maxExtraRounds && len(report.Check(rows, o.slack)) > 0; more++ {
 		measured = measureRounds(ctx, lab, report.MissedRows(rows, o.slack), subjects, 1, report)
 		report.Summarize()
@@ -146,10 +147,13 @@ func run(ctx context.Context, o options) error {
 	return nil
 }
 
-// rowGrowth stands for the table of growth, which belongs to every set.
+// rowGrowth is the value of -rows that selects only the growth table. Every set
+// of rows also includes that table.
 const rowGrowth = "growth"
 
-// growth measures what is in no row, since no proxy runs for it. It has all processors: later the load keeps to some.
+// measureGrowth runs the growth benchmarks, which need no proxy. It returns nil
+// if rows selects specific scenarios. The benchmarks can use all CPUs, because
+// this process is pinned only afterward.
 func measureGrowth(ctx context.Context, rows, root string) ([]bench.Growth, error) {
 	if rows != "" && rows != rowGrowth {
 		return nil, nil
@@ -157,7 +161,7 @@ func measureGrowth(ctx context.Context, rows, root string) ([]bench.Growth, erro
 	return bench.MeasureGrowth(ctx, root)
 }
 
-// prepare makes the lab, and a report without samples.
+// newLabAndReport returns a lab configured from o and a report without samples.
 func newLabAndReport(o options) (*bench.Lab, *bench.Report, error) {
 	lab, err := bench.NewLab()
 	if err != nil {
@@ -166,7 +170,7 @@ func newLabAndReport(o options) (*bench.Lab, *bench.Report, error) {
 	lab.Window = time.Duration(o.seconds * float64(time.Second))
 	lab.Warmup = time.Duration(o.warmupSeconds * float64(time.Second))
 	if lab.ProfileDir = o.profileDir; lab.ProfileDir != "" {
-		if err := os.MkdirAll(lab.ProfileDir, 0o755); err != nil { //nolint:gosec // nothing secret
+		if err := os.MkdirAll(lab.ProfileDir, 0o755); err != nil { // not sensitive
 			return nil, nil, err
 		}
 	}
@@ -180,7 +184,7 @@ func newLabAndReport(o options) (*bench.Lab, *bench.Report, error) {
 		return nil, nil, fmt.Errorf("-load-cpus: %w", err)
 	}
 	report.Machine.ProxyCPUs, report.Machine.LoadCPUs = lab.ProxyCPUs, own
-	debug.SetGCPercent(400) // memory of the load costs nothing, its collector's time takes from the load
+	debug.SetGCPercent(400) // trade memory for load generator CPU
 	return lab, report, nil
 }
 
@@ -231,8 +235,10 @@ func makeSubjects(ctx context.Context, o options, root, tmp string) ([]proxyproc
 	return out, nil
 }
 
-// measure takes the samples. Subjects take turns within a round, and rows do, so that what changes on the machine meets all of them.
-// Rows that are compared with each other follow one another.
+// measureRounds measures rows with every subject and adds the samples to
+// report. Subjects and rows alternate within each round, so that changing
+// conditions on the machine affect all of them. Rows that are compared with
+// each other are measured consecutively.
 func measureRounds(
 	ctx context.Context, lab *bench.Lab, rows []bench.Row, subjects []proxyproc.Subject, rounds int,
 	report *bench.Report,
@@ -282,10 +288,11 @@ func measureOne(ctx context.Context, lab *bench.Lab, row bench.Row, s proxyproc.
 	return nil
 }
 
-// moreRounds is how many rounds rows of missed targets get in addition.
+// maxExtraRounds is the maximum number of additional rounds for the rows of
+// missed targets.
 const maxExtraRounds = 4
 
-// write writes the report for people.
+// writeMarkdown writes the Markdown report to o.reportFile, if that is set.
 func writeMarkdown(report *bench.Report, rows []bench.Row, o options) error {
 	if o.reportFile == "" {
 		return nil
@@ -301,13 +308,15 @@ func writeMarkdown(report *bench.Report, rows []bench.Row, o options) error {
 	return errors.Join(report.Write(f, rows, command), f.Close())
 }
 
-// takeUp adds the measurements of runs that were kept, as rounds before those of this one.
+// loadEarlierRuns adds the samples from files, a comma-separated list of saved
+// reports, to report. They count as rounds that precede those of the current
+// run.
 func loadEarlierRuns(report *bench.Report, files string) error {
 	if files == "" {
 		return nil
 	}
 	for file := range strings.SplitSeq(files, ",") {
-		text, err := os.ReadFile(file) //nolint:gosec // the caller's
+		text, err := os.ReadFile(file) // path supplied by the user
 		if err != nil {
 			return fmt.Errorf("-from: %w", err)
 		}
@@ -323,14 +332,15 @@ func loadEarlierRuns(report *bench.Report, files string) error {
 	return nil
 }
 
-// keep writes the raw data, also of a run that failed half-way.
+// saveRawData writes report as JSON to path, or to .cache/bench under root if
+// path is empty. It also saves the partial results of a failed run.
 func saveRawData(report *bench.Report, path, root string) error {
 	if len(report.Samples) == 0 {
 		return nil
 	}
 	if path == "" {
 		path = filepath.Join(root, ".cache", "bench", report.Machine.StartTime.Format("20060102T150405Z")+".json")
-		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil { //nolint:gosec // nothing secret
+		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil { // not sensitive
 			return err
 		}
 	}
@@ -338,7 +348,7 @@ func saveRawData(report *bench.Report, path, root string) error {
 	if err != nil {
 		return err
 	}
-	if err := os.WriteFile(path, append(text, '\n'), 0o644); err != nil { //nolint:gosec // nothing secret
+	if err := os.WriteFile(path, append(text, '\n'), 0o644); err != nil { // not sensitive
 		return err
 	}
 	fmt.Fprintln(os.Stderr, "raw data:", path)

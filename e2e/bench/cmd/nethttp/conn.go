@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// inside turns tunnels into connections of a server.
+// A tunnelListener handles CONNECT requests and presents each tunnel as an
+// accepted connection to an inner server.
 type tunnelListener struct{ conns chan net.Conn }
 
 func (l *tunnelListener) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -35,24 +36,27 @@ func (l *tunnelListener) Accept() (net.Conn, error) { return <-l.conns, nil }
 func (l *tunnelListener) Close() error              { return nil }
 func (l *tunnelListener) Addr() net.Addr            { return placeholderAddr{} }
 
-// clientConn is the server's end of a tunnel. net/http reads in the background while a handler runs, and interrupts that by a
-// deadline in the past; so reads wait for a channel and not for the stream itself.
+// A downstreamConn is the server side of a tunnel. net/http reads in the
+// background while a handler runs, and interrupts that read by setting a
+// deadline in the past. Read therefore waits on a channel and not on the stream
+// itself.
 type downstreamConn struct {
 	w         io.Writer
 	flush     func()
 	principal string
 
-	chunks    chan []byte // what pump has read; closed at the end
+	chunks    chan []byte // data from readLoop; closed at EOF
 	unread    []byte
 	closed    chan struct{}
 	closeOnce sync.Once
 
 	mu              sync.Mutex
-	deadlineCh      chan struct{} // closed while the deadline is in the past
+	deadlineCh      chan struct{} // closed while the deadline has expired
 	deadlineExpired bool
 }
 
-// pump passes on what the client sends. Two buffers: one is read into while the other is taken.
+// readLoop sends the data it reads from body to c.chunks. It alternates between
+// two buffers, filling one while Read consumes the other.
 func (c *downstreamConn) readLoop(body io.Reader) {
 	defer close(c.chunks)
 	for bufs := [2][]byte{make([]byte, 4096), make([]byte, 4096)}; ; bufs[0], bufs[1] = bufs[1], bufs[0] {
@@ -104,7 +108,7 @@ func (c *downstreamConn) Close() error {
 }
 
 func (c *downstreamConn) SetReadDeadline(t time.Time) error {
-	late := !t.IsZero() && !t.After(time.Now()) // net/http sets none in the future here
+	late := !t.IsZero() && !t.After(time.Now()) // net/http sets no future deadline here
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
@@ -122,7 +126,8 @@ func (c *downstreamConn) SetWriteDeadline(time.Time) error { return nil }
 func (c *downstreamConn) LocalAddr() net.Addr              { return placeholderAddr{} }
 func (c *downstreamConn) RemoteAddr() net.Addr             { return placeholderAddr{} }
 
-// upstreamConn is a tunnel to the pod, for http.Transport, which sets no deadlines.
+// An upstreamConn is a tunnel to the pod. It does not support deadlines,
+// because http.Transport sets none.
 type upstreamConn struct {
 	io.ReadCloser
 	w io.WriteCloser
@@ -131,7 +136,7 @@ type upstreamConn struct {
 func (c *upstreamConn) Write(p []byte) (int, error) { return c.w.Write(p) }
 
 func (c *upstreamConn) Close() error {
-	_ = c.w.Close() // a pipe's never fails
+	_ = c.w.Close() // closing a pipe never fails
 	return c.ReadCloser.Close()
 }
 

@@ -1,6 +1,7 @@
-// Command nethttp is the yardstick of Go's standard library: an HBONE proxy made of net/http, x/net/http2 and ReverseProxy (or
-// io.Copy, for TCP), with a policy of "this method by this client". It shows what a data path of one's own is worth. It is not
-// for use.
+// Command nethttp is a baseline HBONE proxy built from net/http, x/net/http2
+// and httputil.ReverseProxy (or io.Copy for TCP). Its only policy allows one
+// method from one client. It shows how much a custom data path gains over the
+// standard library, and is not meant for production use.
 package main
 
 import (
@@ -22,7 +23,7 @@ import (
 	"golang.org/x/net/http2"
 )
 
-// The protocols inside the tunnels.
+// Values of the -protocol flag, which selects the protocol inside the tunnels.
 const (
 	protocolHTTP  = "http"
 	protocolHTTP2 = "http2"
@@ -75,7 +76,9 @@ func run(o options) error {
 	return outer.ListenAndServeTLS("", "")
 }
 
-// protocols are those of one side. A client may choose on an http2 port; the pod gets HTTP/2.
+// protocols returns the HTTP versions for the server side or the upstream side
+// of the proxy. On an http2 port, clients may use either version, and the pod
+// receives HTTP/2.
 func protocols(o options, server bool) *http.Protocols {
 	var p http.Protocols
 	p.SetUnencryptedHTTP2(o.protocol == protocolHTTP2)
@@ -88,7 +91,7 @@ func loadTLS(dir string) (*tls.Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	root, err := os.ReadFile(filepath.Join(dir, "root-cert.pem")) //nolint:gosec // the caller's
+	root, err := os.ReadFile(filepath.Join(dir, "root-cert.pem")) // path supplied by the user
 	if err != nil {
 		return nil, err
 	}
@@ -99,7 +102,7 @@ func loadTLS(dir string) (*tls.Config, error) {
 	return &tls.Config{
 		Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS13, NextProtos: []string{"h2"},
 		ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: pool,
-		InsecureSkipVerify: true, //nolint:gosec // of the host name; the chain is checked below
+		InsecureSkipVerify: true, // skips only the host name check
 		VerifyConnection: func(s tls.ConnectionState) error {
 			_, err := s.PeerCertificates[0].Verify(x509.VerifyOptions{
 				Roots: pool, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny},
@@ -111,7 +114,7 @@ func loadTLS(dir string) (*tls.Config, error) {
 
 type dialFunc func() (net.Conn, error)
 
-// tunnels makes tunnels to the pod.
+// newTunnelDialer returns a function that opens an HBONE tunnel to pod.
 func newTunnelDialer(pod string, config *tls.Config) (dialFunc, error) {
 	ip, _, err := net.SplitHostPort(pod)
 	if err != nil {
@@ -121,12 +124,12 @@ func newTunnelDialer(pod string, config *tls.Config) (dialFunc, error) {
 	return func() (net.Conn, error) {
 		r, w := io.Pipe()
 		req, err := http.NewRequest(http.MethodConnect, "https://"+net.JoinHostPort(ip, "15008"),
-			r) //nolint:noctx // a connection outlives the request that made it
+			r) // the tunnel outlives any one request
 		if err != nil {
 			return nil, err
 		}
 		req.Host = pod
-		resp, err := hbone.RoundTrip(req) //nolint:bodyclose // the tunnel's Close closes it
+		resp, err := hbone.RoundTrip(req) //nolint:bodyclose // closed by upstreamConn.Close
 		if err != nil {
 			return nil, err
 		}
@@ -137,7 +140,8 @@ func newTunnelDialer(pod string, config *tls.Config) (dialFunc, error) {
 	}, nil
 }
 
-// reverseProxy is one whose connections are tunnels.
+// newReverseProxy returns a reverse proxy whose upstream connections are
+// tunnels opened by dial.
 func newReverseProxy(o options, dial dialFunc) http.Handler {
 	return &httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) {
@@ -151,11 +155,12 @@ func newReverseProxy(o options, dial dialFunc) http.Handler {
 	}
 }
 
-// serveTCP joins each tunnel with one to the pod.
+// serveTCP connects each tunnel from inner to a new tunnel to the pod. If
+// principal is not empty, it closes tunnels from all other clients.
 func serveTCP(inner *tunnelListener, principal string, dial dialFunc) {
 	for c := range inner.conns {
 		go func() {
-			defer func() { _ = c.Close() }() // it never fails
+			defer func() { _ = c.Close() }() // never fails
 			if principal != "" && c.(*downstreamConn).principal != principal {
 				return
 			}
@@ -165,10 +170,10 @@ func serveTCP(inner *tunnelListener, principal string, dial dialFunc) {
 				return
 			}
 			go func() {
-				_, _ = io.Copy(up, c) // either side may end as it likes
+				_, _ = io.Copy(up, c) // either side may close at any time
 				_ = up.(*upstreamConn).w.Close()
 			}()
-			_, _ = io.Copy(c, up) // as above
+			_, _ = io.Copy(c, up) // either side may close at any time
 			_ = up.Close()
 		}()
 	}
@@ -180,7 +185,8 @@ func withPrincipal(ctx context.Context, c net.Conn) context.Context {
 	return context.WithValue(ctx, principalKey{}, c.(*downstreamConn).principal)
 }
 
-// policy lets one method of one client pass.
+// enforcePolicy returns a handler that passes requests with the configured
+// method and principal to next, and denies all others.
 func enforcePolicy(o options, next http.Handler) http.Handler {
 	denied := []byte("RBAC: access denied")
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -189,6 +195,6 @@ func enforcePolicy(o options, next http.Handler) http.Handler {
 			return
 		}
 		w.WriteHeader(http.StatusForbidden)
-		_, _ = w.Write(denied) // the client may have gone
+		_, _ = w.Write(denied) // the client may have disconnected
 	})
 }

@@ -1,5 +1,6 @@
-// Command table writes into docs/reference/istio-conformance.md what became of Istio's own tests with our waypoint and with Envoy's. It fails if Envoy passes one that ours
-// does not.
+// Command table writes the outcomes of Istio's tests with gowaypoint and with
+// Envoy to docs/reference/istio-conformance.md. It fails if Envoy passes a test
+// that gowaypoint does not.
 //
 //	go run ./integration/table -page ../../docs/reference/istio-conformance.md reports
 package main
@@ -48,7 +49,7 @@ func run(page, dir string) error {
 	if err != nil {
 		return err
 	}
-	text, err := os.ReadFile(page) //nolint:gosec // the user's
+	text, err := os.ReadFile(page) // the user chooses the path
 	if err != nil {
 		return err
 	}
@@ -56,19 +57,21 @@ func run(page, dir string) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", page, err)
 	}
-	if err := os.WriteFile(page, []byte(updated), 0o644); err != nil { //nolint:gosec // a page of the documentation
+	// Documentation is world-readable.
+	if err := os.WriteFile(page, []byte(updated), 0o644); err != nil {
 		return err
 	}
 	return checkNoWorseThanEnvoy(tests, ours, envoy)
 }
 
-// The markers of the table, which a reader of the page does not see.
+// These HTML comments delimit the generated table in the page.
 const (
 	beginMarker = "<!-- make conformance writes what follows -->\n"
 	endMarker   = "<!-- up to here -->\n"
 )
 
-// put replaces what is between the markers.
+// replaceTable returns page with the text between the markers replaced by
+// table.
 func replaceTable(page, table string) (string, error) {
 	before, rest, ok := strings.Cut(page, beginMarker)
 	_, after, ended := strings.Cut(rest, endMarker)
@@ -78,9 +81,10 @@ func replaceTable(page, table string) (string, error) {
 	return before + beginMarker + table + endMarker + after, nil
 }
 
-const notRun = "not run" // it is new, or the run was cut short
+const notRun = "not run" // a new test, or an interrupted run
 
-// table has a row for each test that was run, and one for each reason why others are left out.
+// renderTable returns Markdown tables with one row for each test that was run
+// and one row for each reason why other tests were not run.
 func renderTable(tests []string, ours, envoy map[string]string) string {
 	var b strings.Builder
 	b.WriteString("\n| Test | gowaypoint | Envoy |\n|---|---|---|\n")
@@ -103,7 +107,8 @@ func renderTable(tests []string, ours, envoy map[string]string) string {
 	return b.String()
 }
 
-// worse names the tests that Envoy passes and our waypoint does not.
+// checkNoWorseThanEnvoy returns an error that lists the tests that Envoy passes
+// and gowaypoint does not.
 func checkNoWorseThanEnvoy(tests []string, ours, envoy map[string]string) error {
 	var names []string
 	for _, test := range tests {

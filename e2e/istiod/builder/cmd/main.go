@@ -1,5 +1,7 @@
-// Command cmd answers a list of builder.Request in JSON, given on its standard input, with a list of builder.Response on its
-// standard output: it is how a test asks a line of Istio that cannot be linked beside another.
+// Command cmd reads a JSON list of builder.Request values from standard input
+// and writes a JSON list of builder.Response values to standard output. Tests
+// use it to run an Istio release that cannot be linked into the same binary as
+// another release.
 package main
 
 import (

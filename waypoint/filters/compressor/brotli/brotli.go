@@ -1,7 +1,7 @@
-// Package brotli is the compressor's library for brotli. It is a package of its own since its tables are large: a program that embeds the
-// waypoint has it only if it names it (waypoint.Config.Compression).
-//
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// Package brotli provides the Brotli library for the compressor and
+// decompressor filters. It is a separate package because its tables are large.
+// A binary that embeds the waypoint includes it only by listing it in
+// waypoint.Config.Compressors.
 package brotli
 
 import (
@@ -19,13 +19,14 @@ import (
 	brotliv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/compression/brotli/compressor/v3"
 )
 
-// Envoy's defaults.
+// These defaults are the same as Envoy's.
 const (
 	defaultQuality    = 3
 	defaultWindowBits = 18
 )
 
-// Libraries returns the library under the type of its configuration, for [compressor.Options].
+// Libraries returns the Brotli library, keyed by the type name of its
+// configuration, for use in [compressor.Options].
 func Libraries() map[string]compressor.Library {
 	return map[string]compressor.Library{
 		"envoy.extensions.compression.brotli.compressor.v3.Brotli": {
@@ -45,11 +46,12 @@ func compile(config proto.Message) (compressor.Settings, error) {
 	}
 	return compressor.Settings{
 		New:    func(w io.Writer) compressor.Writer { return brotli.NewWriterOptions(w, o) },
-		Memory: 4<<20 + 4<<o.LGWin, // more than was measured for any quality
+		Memory: 4<<20 + 4<<o.LGWin, // above the usage measured at any quality
 	}, nil
 }
 
-// decoderTables covers the buffers and Huffman tables of a decoder.
+// decoderOverhead is the memory, in bytes, for a decoder's buffers and Huffman
+// tables.
 const decoderOverhead = 1 << 20
 
 func openDecoder(r *bufio.Reader, reserve func(bytes int) error) (io.Reader, error) {

@@ -15,7 +15,8 @@ import (
 	brotliv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/compression/brotli/compressor/v3"
 )
 
-// A text can be read as far as it was written, and a Writer can make another one.
+// TestWriterFlushAndReset verifies that flushed data can be decompressed before
+// the stream ends, and that a Writer can be reused for another stream.
 func TestWriterFlushAndReset(t *testing.T) {
 	s, err := compile(ParseJSON(t, &brotliv3.Brotli{}, `{"quality":5,"window_bits":16}`))
 	if err != nil {
@@ -50,7 +51,9 @@ func writeAndFlush(t *testing.T, w compressor.Writer, text string) {
 	}
 }
 
-// What a Writer keeps is counted before one is made.
+// TestMemoryEstimateCoversWriter verifies that Settings.Memory, which is
+// reserved before a Writer is created, covers the memory that the Writer
+// retains.
 func TestMemoryEstimateCoversWriter(t *testing.T) {
 	text := strings.Repeat("some text or other, ", 100_000)
 	for _, config := range []string{`{}`, `{"quality":11}`, `{"quality":9,"window_bits":24}`} {

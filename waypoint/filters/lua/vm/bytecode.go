@@ -1,13 +1,13 @@
 package vm
 
-// proto is a compiled function.
+// A funcProto is a compiled Lua function, from which closures are created.
 type funcProto struct {
 	code      []instruction
 	positions []sourcePos // one for each instruction
 	names     []string    // for error messages; names[0] is ""
 	constants []Value
 	children  []*funcProto
-	captures  []upvalueSource // where the upvalues of a new closure come from
+	captures  []upvalueSource // the upvalues of a new closure
 	chunkName string
 	line      int
 	params    int
@@ -17,21 +17,23 @@ type funcProto struct {
 	mark      uint32
 }
 
-// origin ties an instruction to the source text.
+// A sourcePos maps an instruction to its place in the source code.
 type sourcePos struct {
 	line  int32
-	names [2]int32 // the operands' indexes in proto.names
+	names [2]int32 // the operands' indexes in funcProto.names
 }
 
-// capture names a register or an upvalue of the enclosing function.
+// An upvalueSource identifies the register or the upvalue of the enclosing
+// function that a closure captures.
 type upvalueSource struct {
 	index      int32
 	inRegister bool
 }
 
-// instruction is one operation of the register machine. In the list of opcodes,
-// R[x] is a register and K[x] is a constant. RK[x] is R[x] if x is not negative,
-// and K[^x] otherwise. A count of allResults means "up to Thread.top".
+// An instruction is one operation of the register machine. In the list of
+// opcodes, R[x] is a register and K[x] is a constant. RK[x] is R[x] if x is not
+// negative, and K[^x] otherwise. A count of allResults means "up to
+// Thread.top".
 type instruction struct {
 	op   opcode
 	a    uint16
@@ -57,7 +59,8 @@ const (
 	opSetItem                  // R[a][b] = RK[c], in a constructor
 	opSetItems                 // R[a][b], ... = R[a+1], ..., in a constructor
 
-	// R[a] = RK[b] op RK[c]. The order is that of the events.
+	// The arithmetic opcodes compute R[a] = RK[b] op RK[c]. They are in the
+	// same order as their metamethod events.
 	opAdd
 	opSub
 	opMul

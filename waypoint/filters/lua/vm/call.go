@@ -4,28 +4,31 @@ import (
 	"fmt"
 )
 
-// Thread is a stack of calls: either a task of the host or a coroutine of the
-// script. It is also the argument of a Native.
+// A Thread is a Lua call stack. It is either a task that the host runs or a
+// coroutine of the script. It is also the argument of a [Native].
 type Thread struct {
 	*State
 	stack  []Value
 	frames []frame
-	// top is the first free slot while a Native runs, and the end of the
-	// values after a call or "..." with a variable number of results.
+	// top is the first free stack slot while a Native runs. After a call or
+	// "..." with a variable number of results, it is the end of those values.
 	top int
 	// base and args locate the arguments of the running Native.
 	base, args int
 
-	task         *Thread // the task that last resumed this thread
-	status       threadStatus
-	nativeCalls  int // natives that are waiting in Call; the thread cannot yield past them
-	yieldCount   int // how many values the last yield left below top
-	scratchBytes int // see Scratch
+	task   *Thread // the task that last resumed this thread
+	status threadStatus
+	// nativeCalls is the number of natives that are waiting in [Thread.Call].
+	// The thread cannot yield while it is positive.
+	nativeCalls int
+	// yieldCount is the number of values that the last yield left below top.
+	yieldCount   int
+	scratchBytes int // see ChargeScratch
 	mark         uint32
 
 	// These fields are used only by tasks.
 	host                   any
-	keptBytes              int  // see Keep
+	keptBytes              int  // see ChargeRetained
 	allocated              int  // bytes, in total
 	exposed                bool // the script has a reference to the task
 	nextTask, previousTask *Thread
@@ -40,21 +43,23 @@ const (
 	statusDead
 )
 
-// frame is an active call. Positions are indexes into the thread's stack.
+// A frame is an active function call. Its positions are indexes into the
+// thread's stack.
 type frame struct {
 	fn      *function
 	slot    int32 // where the function was when it was called
 	base    int32 // register 0, or the first argument of a Native
 	pc      int32 // the next instruction
 	varargs int32 // how many extra arguments lie just below base
-	// concatLast is the last operand of a concatenation that a metamethod has
-	// interrupted, or 0.
+	// concatLast is the stack slot of the last operand of a concatenation that
+	// a metamethod has interrupted, or 0 if there is none.
 	concatLast int32
 	results    resultTarget
 	protection protection
 }
 
-// destination describes what happens with the results of a call.
+// A resultTarget describes where the results of a call are stored and how the
+// caller continues.
 type resultTarget struct {
 	at   int32
 	want int32 // or allResults
@@ -63,16 +68,20 @@ type resultTarget struct {
 
 const allResults = -1
 
-// continuation is what remains to be done for the caller when a call returns.
-// It takes the place of Go code after the call, which could not be suspended.
+// A continuation is the work that remains for the caller when a call returns.
+// It replaces Go code after the call, because Go code could not be suspended by
+// a yield.
 type continuation uint8
 
 const (
-	thenContinue    continuation = iota
-	thenSucceed                  // the caller is pcall, and returns true and the results
-	thenSkipIfTrue               // the caller is in a comparison, and may skip its jump
-	thenSkipIfFalse              // the same, with the opposite condition
-	thenConcat                   // the caller continues its concatenation
+	thenContinue continuation = iota
+	thenSucceed               // the caller is pcall, and returns true and the results
+	// thenSkipIfTrue means that the caller is in a comparison, and skips its
+	// jump if the result is truthy.
+	thenSkipIfTrue
+	// thenSkipIfFalse is like thenSkipIfTrue, with the opposite condition.
+	thenSkipIfFalse
+	thenConcat // the caller resumes its concatenation
 )
 
 type protection uint8
@@ -83,7 +92,8 @@ const (
 	byXpcall // the handler is at the frame's base
 )
 
-// pending is returned by a Native that has yielded or has started another call.
+// resultsPending is returned by a Native that has yielded or has started
+// another call.
 const resultsPending = -1
 
 const (
@@ -91,15 +101,16 @@ const (
 	// LuaJIT's 65,500 stack slots. As there, an overflow is an ordinary error.
 	maxStack  = 1 << 17
 	maxFrames = 24_000
-	// maxDepth limits recursion on the Go stack, and depthSize is an estimate of
-	// the bytes that one level uses.
+	// maxDepth limits recursion on the Go stack. bytesPerDepth is an estimate
+	// of the stack memory that one level uses.
 	maxDepth      = 1000
 	bytesPerDepth = 2 << 10
-	// errorSteps is the cost of a Go panic.
+	// errorSteps is the number of steps charged for the Go panic that raises an
+	// error.
 	errorSteps = 300
 )
 
-// extent returns the end of the part of the stack that is in use.
+// stackExtent returns the end of the part of the stack that is in use.
 func (t *Thread) stackExtent() int {
 	if n := len(t.frames); n > 0 && t.frames[n-1].fn.proto != nil {
 		return max(t.top, int(t.frames[n-1].base)+t.frames[n-1].fn.proto.registers)
@@ -107,7 +118,7 @@ func (t *Thread) stackExtent() int {
 	return t.top
 }
 
-// ensure makes the stack at least n slots long.
+// ensureStack grows the stack to at least n slots.
 func (t *Thread) ensureStack(n int) {
 	if n > len(t.stack) {
 		t.growStack(n)
@@ -136,8 +147,9 @@ func (t *Thread) growFrames() {
 
 func (t *Thread) raiseOverflow() { t.Raise(t.String(t.position() + "stack overflow")) }
 
-// enter calls the value at slot with the args values that follow it. A Lua
-// function only gets a frame, which the interpreter loop then runs.
+// enterCall calls the value in the given stack slot with the args values that
+// follow it. A Native runs immediately. A Lua function only gets a frame, which
+// the interpreter loop then runs.
 func (t *Thread) enterCall(slot, args int, results resultTarget) {
 	t.top = slot + 1 + args
 	fn := t.stack[slot].function()
@@ -189,7 +201,8 @@ func (t *Thread) insertCallHandler(slot int) *function {
 	return handler.function()
 }
 
-// leave returns from the top frame with the n results that start at first.
+// returnFromCall pops the top frame and delivers the n results that start at
+// stack slot first.
 func (t *Thread) returnFromCall(first, n int) {
 	for {
 		to := t.frames[len(t.frames)-1].results
@@ -225,9 +238,9 @@ func (t *Thread) returnFromCall(first, n int) {
 	}
 }
 
-// run calls start, and then executes until only floor frames are left or the
-// thread yields. It handles the errors that a pcall above floor catches, and
-// returns any other error with the frames still in place.
+// run calls start, and then executes Lua code until only floor frames are left
+// or the thread yields. It handles the errors that a pcall above floor catches.
+// It returns any other error and leaves the frames in place.
 func (t *Thread) run(floor int, start func()) *Error {
 	nested, depth, scratch := t.nativeCalls, t.depth, t.scratchBytes
 	err := t.runRecovering(floor, start)
@@ -262,7 +275,8 @@ func (t *Thread) runRecovering(floor int, start func()) (err *Error) {
 	return nil
 }
 
-// catch makes the pcall or xpcall in frame i return false and the error value.
+// catchError makes the pcall or xpcall in frame i return false and the error
+// value.
 func (t *Thread) catchError(i int, value Value) {
 	base, how := int(t.frames[i].base), t.frames[i].protection
 	t.frames[i].protection = unprotected
@@ -290,7 +304,8 @@ func (t *Thread) catchError(i int, value Value) {
 	t.returnFromCall(base, 2)
 }
 
-// descend accounts for one more level of recursion on the Go stack.
+// incDepth accounts for one more level of recursion on the Go stack. It aborts
+// the task if the depth exceeds maxDepth.
 func (t *Thread) incDepth() {
 	if t.depth++; t.depth > maxDepth {
 		Abort(ErrNestingLimit)
@@ -307,7 +322,7 @@ func (t *Thread) decDepth() {
 	t.scratchBytes -= bytesPerDepth
 }
 
-// Call calls fn from a Native and returns its first result. The thread cannot
+// Call calls fn from a [Native] and returns its first result. The thread cannot
 // yield until Call returns.
 func (t *Thread) Call(fn Value, args ...Value) Value {
 	v, err := t.tryCall(fn, args...)
@@ -326,8 +341,9 @@ func (t *Thread) tryCall(fn Value, args ...Value) (Value, *Error) {
 	return t.tryCallPushed(slot)
 }
 
-// tryPushed calls the function at slot with the values that were pushed after
-// it, and removes them all.
+// tryCallPushed calls the function in the given stack slot with the values that
+// were pushed after it, and pops the function and those values. It returns the
+// first result or the error.
 func (t *Thread) tryCallPushed(slot int) (Value, *Error) {
 	base, args := t.base, t.args
 	t.incDepth()
@@ -342,9 +358,9 @@ func (t *Thread) tryCallPushed(slot int) (Value, *Error) {
 	return t.stack[slot], nil
 }
 
-// resume runs t until it yields, returns or fails. push pushes the values that
-// are passed to it. Afterwards, the t.yielded values below t.top are those that
-// it has yielded or returned.
+// resume runs t until it yields, returns or fails. The function push pushes the
+// values that are passed to t. Afterwards, the t.yieldCount values below t.top
+// are the values that t yielded or returned.
 func (t *Thread) resume(push func()) *Error {
 	previous, depth := t.current, t.depth
 	t.current, t.status = t, statusRunning

@@ -11,7 +11,7 @@ import (
 // that the source uses without declaring it.
 func (t *Thread) Load(chunk, source string, observe func(Reference)) Value {
 	scratch := t.scratchBytes
-	t.ChargeScratch(3 * len(source)) // the text of string literals
+	t.ChargeScratch(3 * len(source)) // the contents of string literals
 	t.SpendSteps(len(source))
 	source = strings.TrimPrefix(source, "\ufeff")
 	p := parser{lexer: lexer{t: t, chunkName: strings.Clone(chunk), source: source, line: 1}, observe: observe}
@@ -25,16 +25,17 @@ func (t *Thread) Load(chunk, source string, observe func(Reference)) Value {
 	return fn
 }
 
-// unit is what the functions of a chunk share while it is compiled.
+// A compileUnit holds the state that all functions of a chunk share during
+// compilation.
 type compileUnit struct {
 	*lexer
-	strings map[string]Value // so that equal constants are the same object
-	depth   int              // of the recursion into expressions
+	strings map[string]Value // equal constants share one object
+	depth   int              // current expression nesting
 }
 
-// compiler generates the code of one function.
+// A compiler generates the code of one function.
 //
-// Registers are allocated like a stack: the local variables come first, and
+// Registers are allocated like a stack: local variables are first, and
 // temporary values follow them.
 type compiler struct {
 	*compileUnit
@@ -48,26 +49,26 @@ type compiler struct {
 	names        map[string]int32
 }
 
-// block is a scope that is being compiled.
+// A block is a lexical scope that is being compiled.
 type block struct {
 	parent        *block
 	firstRegister int // its first register
 	isLoop        bool
 	breaks        []int
 	labels        map[string]int           // positions in the code
-	gotos         map[string][]pendingGoto // those that have not found their label yet
+	gotos         map[string][]pendingGoto // unresolved gotos, by label
 }
 
-// jump is a forward goto.
+// A pendingGoto is a goto statement whose label has not been found yet.
 type pendingGoto struct {
 	pc, line int
-	free     int // how many registers hold variables at the goto
+	free     int // registers in use at the goto
 }
 
 const (
 	maxRegisters = 1000 // LuaJIT has 250
 	// maxExprDepth limits chains such as a+b+c+..., which the parser reads in a
-	// loop but which make the tree deep.
+	// loop but which make the syntax tree deep.
 	maxExprDepth = 5000
 )
 
@@ -116,21 +117,22 @@ func (c *compiler) addName(name string) int32 {
 
 func (c *compiler) nextPC() int { return len(c.out.code) }
 
-// patch sets the target of jumps.
+// patchJumps sets the target of the jump instructions at the given positions.
 func (c *compiler) patchJumps(target int, jumps ...int) {
 	for _, pc := range jumps {
 		c.out.code[pc].c = int32(target)
 	}
 }
 
-// reserve allocates n registers and returns the first.
+// reserveRegisters allocates n registers and returns the first.
 func (c *compiler) reserveRegisters(n, line int) int {
 	c.freeRegister += n
 	c.useRegisters(c.freeRegister, line)
 	return c.freeRegister - n
 }
 
-// use notes that the registers below end are written.
+// useRegisters records that the function uses the registers below end. It
+// raises a syntax error if end exceeds maxRegisters.
 func (c *compiler) useRegisters(end, line int) {
 	if end > maxRegisters {
 		c.failAt(line, "function or expression too complex")
@@ -138,7 +140,8 @@ func (c *compiler) useRegisters(end, line int) {
 	c.out.registers = max(c.out.registers, end)
 }
 
-// bind turns the values in the registers from first on into variables.
+// bindVariables assigns consecutive registers, starting at first, to variables.
+// It moves the value of each captured variable into a cell.
 func (c *compiler) bindVariables(variables []*variable, first, line int) {
 	for i, v := range variables {
 		if v.register = first + i; v.captured {
@@ -147,7 +150,8 @@ func (c *compiler) bindVariables(variables []*variable, first, line int) {
 	}
 }
 
-// constant returns the RK operand for v.
+// constant adds v to the function's constants if necessary, and returns its RK
+// operand.
 func (c *compiler) constant(v Value) int32 {
 	index, ok := c.constants[v]
 	if !ok {
@@ -166,7 +170,8 @@ func (c *compiler) stringConstant(text string) int32 {
 	return c.constant(v)
 }
 
-// upvalue returns the index of a variable of an enclosing function.
+// upvalueIndex returns the index of the upvalue for v, a variable of an
+// enclosing function. It adds the upvalue if necessary.
 func (c *compiler) upvalueIndex(v *variable, line int) int32 {
 	index, ok := c.upvalues[v]
 	if ok {
@@ -187,8 +192,8 @@ func (c *compiler) openBlock(loop bool) {
 	c.block = &block{parent: c.block, firstRegister: c.freeRegister, isLoop: loop}
 }
 
-// closeBlock ends a scope. Its breaks jump to the next instruction, and its
-// unresolved gotos move to the enclosing block.
+// closeBlock ends the current block. The block's break statements jump to the
+// next instruction, and its unresolved gotos move to the enclosing block.
 func (c *compiler) closeBlock() {
 	b := c.block
 	c.block, c.freeRegister = b.parent, b.firstRegister
@@ -204,8 +209,8 @@ func (c *compiler) closeBlock() {
 	}
 }
 
-// resolveGoto points a jump at an earlier label of the current block, or leaves
-// it waiting for a later one.
+// resolveGoto points j at an earlier label of the current block. If there is no
+// such label, it saves j until the label is defined.
 func (c *compiler) resolveGoto(label string, j pendingGoto) {
 	c.t.SpendSteps(10)
 	b := c.block
@@ -219,8 +224,9 @@ func (c *compiler) resolveGoto(label string, j pendingGoto) {
 	b.gotos[label] = append(b.gotos[label], j)
 }
 
-// label defines a label. At the end of a block, the block's variables are
-// already out of scope.
+// defineLabel defines the label of s and resolves the gotos that are waiting
+// for it. atEnd is true if the label is at the end of its block, where the
+// block's variables are already out of scope.
 func (c *compiler) defineLabel(s *stmt, atEnd bool) {
 	b := c.block
 	if _, ok := b.labels[s.label]; ok {

@@ -2,11 +2,11 @@ package vm
 
 import "strings"
 
-// operand is an evaluated expression that an instruction will use.
+// An operand is an evaluated expression that an instruction will use.
 //
 // LuaJIT reads a local variable when the instruction runs, so in a + f() it
 // sees a value that f has assigned to a. To match that, a captured variable
-// stays in its cell until load is called.
+// stays in its cell until loadOperand is called.
 type operand struct {
 	rk     int32
 	inCell bool // rk is the register of a cell
@@ -19,8 +19,8 @@ func withoutParens(e *expr) *expr {
 	return e
 }
 
-// operand evaluates e. It reserves a register unless e is a constant or a local
-// variable.
+// evalOperand emits code that evaluates e. It reserves a register unless e is a
+// constant or a local variable.
 func (c *compiler) evalOperand(e *expr) operand {
 	switch inner := withoutParens(e); {
 	case inner.kind == exprConstant:
@@ -33,7 +33,8 @@ func (c *compiler) evalOperand(e *expr) operand {
 	return operand{rk: int32(c.pushExpr(e))}
 }
 
-// load returns the RK operand for o.
+// loadOperand returns the RK operand for o. If o is in a cell, it first emits
+// code that loads the value into a new register.
 func (c *compiler) loadOperand(o operand, line int) int32 {
 	if !o.inCell {
 		return o.rk
@@ -43,7 +44,7 @@ func (c *compiler) loadOperand(o operand, line int) int32 {
 	return int32(r)
 }
 
-// register returns a register that holds o.
+// toRegister returns a register that holds the value of o.
 func (c *compiler) toRegister(o operand, line int) int {
 	if o.rk >= 0 {
 		return int(c.loadOperand(o, line))
@@ -53,21 +54,23 @@ func (c *compiler) toRegister(o operand, line int) int {
 	return r
 }
 
-// operands evaluates the two operands of e and returns them as RK operands.
+// evalOperands evaluates the two operands of e and returns them as RK operands.
 func (c *compiler) evalOperands(e *expr) (left, right int32) {
 	x := c.evalOperand(e.left)
 	y := c.evalOperand(e.right)
 	return c.loadOperand(x, e.line), c.loadOperand(y, e.line)
 }
 
-// push evaluates e into the next free register, and reserves and returns it.
+// pushExpr evaluates e into the next free register, and reserves and returns
+// that register.
 func (c *compiler) pushExpr(e *expr) int {
 	c.evalInto(e, c.freeRegister)
 	return c.reserveRegisters(1, e.line)
 }
 
-// pushAll pushes all values of a list and returns their number, or allResults
-// if the last expression has a variable number of values.
+// pushAll evaluates a list of expressions into consecutive registers. It
+// returns the number of values, or allResults if the last expression has a
+// variable number of values.
 func (c *compiler) pushAll(list []*expr) int32 {
 	for i, e := range list {
 		if i == len(list)-1 && e.isMultiValue() {
@@ -79,7 +82,8 @@ func (c *compiler) pushAll(list []*expr) int32 {
 	return int32(len(list))
 }
 
-// pushList pushes exactly n values. It drops extra values and pads with nil.
+// pushList evaluates a list of expressions into exactly n registers. It drops
+// extra values and pads with nil.
 func (c *compiler) pushList(list []*expr, n, line int) {
 	end := c.freeRegister + n
 	c.useRegisters(end, line)
@@ -97,8 +101,8 @@ func (c *compiler) pushList(list []*expr, n, line int) {
 	c.freeRegister = end
 }
 
-// multiple evaluates a call or "..." into the registers from c.free on, without
-// reserving them.
+// evalMultiValue evaluates a call or "..." into the registers that start at
+// c.freeRegister, without reserving them.
 func (c *compiler) evalMultiValue(e *expr, want int32) {
 	c.useRegisters(c.freeRegister+1, e.line)
 	if e.kind == exprCall {
@@ -126,7 +130,8 @@ func (c *compiler) compileCall(e *expr, op opcode, want int32) {
 	c.freeRegister = slot
 }
 
-// describe names e for error messages, or returns "".
+// describeExpr returns a description of e for error messages, such as "global
+// 'x'". It returns "" if e has no name.
 func describeExpr(e *expr, in *functionNode) string {
 	switch e = withoutParens(e); {
 	case e.kind == exprGlobal:
@@ -147,9 +152,9 @@ func (c *compiler) incDepth(e *expr) {
 	}
 }
 
-// into evaluates the first value of e into register to, which is either a
-// variable or c.free. A variable is written only by the last instruction,
-// because the expression may read it.
+// evalInto evaluates the first value of e into the register to, which is either
+// a variable or c.freeRegister. A variable is written only by the last
+// instruction, because the expression may read it.
 func (c *compiler) evalInto(e *expr, to int) {
 	c.incDepth(e)
 	first := c.freeRegister
@@ -195,8 +200,8 @@ func (c *compiler) evalInto(e *expr, to int) {
 	c.depth--
 }
 
-// intoFree evaluates into c.free the expressions that write their result in
-// several steps.
+// evalIntoFree evaluates e into c.freeRegister. It handles the expressions that
+// write their result in several steps.
 func (c *compiler) evalIntoFree(e *expr) {
 	to := c.freeRegister
 	switch {

@@ -2,8 +2,9 @@ package vm
 
 import "slices"
 
-// statements compiles a list of statements. endsScope is false if a condition
-// that sees their variables follows.
+// compileStatements compiles a list of statements. endsScope is false if the
+// statements are followed by a condition that can see their variables, as in a
+// repeat loop.
 func (c *compiler) compileStatements(list []*stmt, endsScope bool) {
 	end := len(list)
 	for end > 0 && list[end-1].kind == stmtLabel {
@@ -18,7 +19,7 @@ func (c *compiler) compileStatements(list []*stmt, endsScope bool) {
 	}
 }
 
-// scope compiles a block whose first registers are the given variables.
+// compileScope compiles a block whose first registers are the given variables.
 func (c *compiler) compileScope(list []*stmt, variables []*variable, line int) {
 	c.openBlock(false)
 	c.bindVariables(variables, c.reserveRegisters(len(variables), line), line)
@@ -127,7 +128,8 @@ func (c *compiler) compileReturn(s *stmt) {
 	}
 }
 
-// target is the left side of an assignment, with its table and key evaluated.
+// An assignTarget is the left side of an assignment, with its table and key
+// evaluated.
 type assignTarget struct {
 	*expr
 	table, key operand

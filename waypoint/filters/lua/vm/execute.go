@@ -10,9 +10,10 @@ func (t *Thread) execute(floor int) {
 	}
 }
 
-// executeFrame runs instructions of the top frame. It returns after any
-// instruction that may have changed the frames or moved the stack. Such an
-// instruction handles only its common case here, and the rest in operators.go.
+// executeFrame runs the instructions of the top frame f. It returns after any
+// instruction that may have changed the frames or moved the stack. Only the
+// common case of such an instruction is handled here; the other cases are in
+// operators.go.
 func (t *Thread) executeFrame(f *frame) {
 	s, fn, base := t.State, f.fn, int(f.base)
 	code, constants, r := fn.proto.code, fn.proto.constants, t.stack[base:]
@@ -179,7 +180,9 @@ func (t *Thread) executeFrame(f *frame) {
 	}
 }
 
-// count resolves the count of an instruction for values that start at first.
+// resolveCount returns the number of values that an instruction's count n
+// refers to. For allResults, that is the number of values from stack slot first
+// to the top.
 func (t *Thread) resolveCount(n int32, first int) int {
 	if n == allResults {
 		return t.top - first
@@ -212,7 +215,8 @@ func loopContinues(i, limit float64, step Value) bool {
 	return i <= limit
 }
 
-// checkLoop converts the three control values of a for loop to numbers.
+// checkLoopValues converts the three control values of a for loop to numbers,
+// or raises an error.
 func (t *Thread) checkLoopValues(control []Value) {
 	for i, v := range control {
 		n, ok := t.toNumber(v)
@@ -223,8 +227,9 @@ func (t *Thread) checkLoopValues(control []Value) {
 	}
 }
 
-// tailCall replaces frame f with a call. A Native gets a frame of its own
-// instead, so that its errors have the position of the call.
+// tailCall replaces frame f with a call of the function in the given stack
+// slot. A Native gets a new frame instead, so that its errors have the position
+// of the call.
 func (t *Thread) tailCall(f *frame, slot, args int) {
 	t.top = slot + 1 + args
 	fn := t.stack[slot].function()
@@ -241,7 +246,8 @@ func (t *Thread) tailCall(f *frame, slot, args int) {
 	t.enterCall(int(f.slot), args, f.results)
 }
 
-// closure instantiates p inside the function parent, whose registers are r.
+// newClosure creates a closure of p inside the function parent, whose registers
+// are r.
 func (s *State) newClosure(parent *function, p *funcProto, r []Value) Value {
 	s.alloc(functionSize + 8*len(p.captures))
 	s.steps -= 10 + len(p.captures)

@@ -8,11 +8,12 @@ import (
 	"strings"
 )
 
-// generator writes random programs whose behavior Lua defines. They do not
-// depend on addresses, on the order of pairs, on the length of a table with
-// holes, or on LuaJIT's Lua 5.2 option, which Debian's build lacks.
+// A programGenerator writes random Lua programs whose behavior is well defined.
+// The programs do not depend on addresses, on the order of pairs, on the length
+// of a table with holes, or on LuaJIT's Lua 5.2 option, which Debian's build
+// lacks.
 //
-// A template is Lua text in which $N, $S and so on are replaced with a random
+// A template is Lua code in which $N, $S and so on are replaced with a random
 // expression of that type, and @N, @S and so on with a variable of that type.
 type programGenerator struct {
 	*rand.Rand
@@ -28,8 +29,8 @@ type scopedVariable struct {
 	kind byte
 }
 
-// templates lists the expressions of each type. Those of the lowercase types
-// are simple: they contain no further expressions.
+// templates lists the expression templates for each type. The templates of
+// lowercase types are simple: they contain no further expressions.
 var templates = map[byte][]string{
 	'n': {
 		"@N", "@N", "@N", "0", "1", "2", "3", "7", "-1", "-4", "0.5", "2.25", "255", "1e3", "0x10", "010", "3e9", "0.1",
@@ -40,7 +41,8 @@ var templates = map[byte][]string{
 		`"/api/v1/%41"`, `"\0\1\255\n"`, `[[x\y]]`, `"\x41\z  b\u{e9}"`,
 	},
 	'i': {"0", "1", "2", "3", "5", "-1", "-2", "-7", "20", `"2"`, "1.5"},
-	'j': {"1", "0", "-1", "-3", "-20"}, // The result beyond the end of a string depends on the 5.2 option.
+	// The result beyond the end of a string depends on the 5.2 option.
+	'j': {"1", "0", "-1", "-3", "-20"},
 	'p': {
 		`"a"`, `""`, `"."`, `"%a+"`, `"%d*"`, `"(%w+)=(%w+)"`, `"^%s*(.-)%s*$"`, `"[^/]+"`, `"()"`, `"%b()"`, `"(.)%1"`,
 		`"%f[%w]%w+"`, `"[%a-]"`, `"l?o"`, `"%%(%x%x)"`, `"^."`, `".$"`, `"[a-f%d]-0"`, `"%z"`,
@@ -77,7 +79,8 @@ var templates = map[byte][]string{
 		"table.concat(@L, ','):sub(1, 30)", "($B and $S or $S)", "(@O .. $c)", "($c .. $c .. @O .. $c)", "tostring(@O)",
 		"string.char(65, 0, 200)", "(out($S))",
 	},
-	'c': {"($S):sub(1, 8)", "'/'", "'%'", "($N)", "12"}, // short, so that strings grow only linearly
+	// Short, so that strings grow only linearly.
+	'c': {"($S):sub(1, 8)", "'/'", "'%'", "($N)", "12"},
 	'B': {
 		"($N < $N)", "($N <= $N)", "($N > $N)", "($N >= $N)", "(($A) == ($A))", "(($A) ~= ($A))",
 		"($N == $N)", "($S < $S)",
@@ -158,7 +161,7 @@ local o = object(2)
 gn, gs, ga = 5, "global", false
 `
 
-// generate returns the program for a seed.
+// generateProgram returns the random program for a seed.
 func generateProgram(seed uint64) string {
 	g := &programGenerator{Rand: rand.New(rand.NewPCG(seed, 0)), variadic: true}
 	g.scope = []scopedVariable{
@@ -195,7 +198,8 @@ func (g *programGenerator) expand(template string, depth int) string {
 	})
 }
 
-// variable returns a visible variable of a type, and prefers recent ones.
+// pickVariable returns the name of a visible variable of the given type. It
+// prefers recently declared variables.
 func (g *programGenerator) pickVariable(kind byte) string {
 	var name string
 	for _, v := range slices.Backward(g.scope) {
@@ -212,8 +216,8 @@ func (g *programGenerator) writeLine(template string) {
 	g.out.WriteString(g.expand(template, 3) + "\n")
 }
 
-// fresh returns a variable that is not visible yet. Sometimes it will shadow
-// another one of its type.
+// newVariable returns a variable of the given type that is not in scope yet.
+// Sometimes it shadows another variable of that type.
 func (g *programGenerator) newVariable(kind byte) scopedVariable {
 	if g.nameCount++; g.IntN(6) == 0 {
 		return scopedVariable{g.pickVariable(kind), kind}
@@ -221,7 +225,8 @@ func (g *programGenerator) newVariable(kind byte) scopedVariable {
 	return scopedVariable{fmt.Sprintf("%c%d", toLowerASCII(kind), g.nameCount), kind}
 }
 
-// block writes statements and then the lines in end, with variables in scope.
+// writeBlock writes random statements and then the lines in end, with variables
+// in scope.
 func (g *programGenerator) writeBlock(depth int, variables []scopedVariable, end ...string) {
 	outer := len(g.scope)
 	g.scope = append(g.scope, variables...)
@@ -242,7 +247,8 @@ func (g *programGenerator) writeLoop(depth int, header, end string, variables ..
 	g.inLoop = inLoop
 }
 
-// function writes a function that accepts any arguments, between two texts.
+// writeFunction writes a function that accepts any arguments, between the
+// strings before and after.
 func (g *programGenerator) writeFunction(depth int, before, after string) {
 	inLoop, variadic := g.inLoop, g.variadic
 	g.inLoop, g.variadic = false, g.IntN(2) == 0

@@ -7,8 +7,8 @@ import (
 	"unicode/utf8"
 )
 
-// token is a keyword or an operator in its own spelling, or one of the
-// following constants.
+// A token is a keyword or an operator as it is spelled in the source, or one of
+// the following constants.
 type token string
 
 const (
@@ -18,7 +18,7 @@ const (
 	tokenString token = "<string>"
 )
 
-// lexer splits source text into tokens. Copying it saves its position.
+// A lexer splits source code into tokens. A copy of a lexer saves its position.
 type lexer struct {
 	t         *Thread
 	chunkName string
@@ -46,7 +46,8 @@ func (l *lexer) failAt(line int, format string, args ...any) {
 	l.t.Raise(l.t.String(fmt.Sprintf("%s:%d: %s", l.chunkName, line, fmt.Sprintf(format, args...))))
 }
 
-// peek returns the byte at an offset from the position, or 0 at the end.
+// peek returns the byte at an offset from the current position, or 0 at the end
+// of the source.
 func (l *lexer) peek(offset int) byte {
 	if l.pos+offset < len(l.source) {
 		return l.source[l.pos+offset]
@@ -57,7 +58,7 @@ func (l *lexer) peek(offset int) byte {
 func isNewline(c byte) bool  { return c == '\n' || c == '\r' }
 func isNamePart(c byte) bool { return isLetter(c) || isDigit(c) || c == '_' || c >= utf8.RuneSelf }
 
-// newline skips a line break, which is LF, CR, CRLF or LFCR.
+// skipNewline skips a line break, which is LF, CR, CRLF or LFCR.
 func (l *lexer) skipNewline() {
 	if next := l.peek(1); isNewline(next) && next != l.peek(0) {
 		l.pos++
@@ -151,8 +152,8 @@ func (l *lexer) readNumber() {
 	l.token = tokenNumber
 }
 
-// longBracket returns the number of equal signs in an opening long bracket such
-// as "[==[", or -1 if there is none at the position.
+// longBracketLevel returns the number of equal signs in an opening long bracket
+// such as "[==[", or -1 if there is no long bracket at the current position.
 func (l *lexer) longBracketLevel() int {
 	if l.peek(0) != '[' {
 		return -1
@@ -167,7 +168,8 @@ func (l *lexer) longBracketLevel() int {
 	return level
 }
 
-// longText reads a string or a comment in long brackets.
+// readLongString reads a string or a comment in long brackets of the given
+// level. kind names the construct in error messages.
 func (l *lexer) readLongString(level int, kind string) string {
 	l.pos += level + 2
 	length := strings.Index(l.source[l.pos:], "]"+strings.Repeat("=", level)+"]")
@@ -210,7 +212,8 @@ func (l *lexer) readQuotedString(quote byte) string {
 	return unsafeString(text)
 }
 
-// escape reads what follows a backslash and appends its meaning to text.
+// readEscape reads the escape sequence that follows a backslash and appends its
+// value to text.
 func (l *lexer) readEscape(text []byte) []byte {
 	c := l.peek(0)
 	if i := strings.IndexByte(`abfnrtv\"'`, c); i >= 0 {
@@ -241,7 +244,7 @@ func (l *lexer) readEscape(text []byte) []byte {
 	return nil
 }
 
-// digits reads a number of at most length digits in an escape sequence.
+// readDigits reads a number of at most length digits in an escape sequence.
 func (l *lexer) readDigits(valid func(byte) bool, base, length int, largest uint64) uint64 {
 	start := l.pos
 	for l.pos < start+length && valid(l.peek(0)) {

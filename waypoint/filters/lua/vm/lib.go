@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// Library is a set of natives by name.
+// A Library is a set of [Native] functions, keyed by name.
 type Library map[string]Native
 
 // register adds the functions of a library to a table.
@@ -59,8 +59,9 @@ func (s *State) openLibraries() {
 
 type unsupportedFeature struct{ names, reason string }
 
-// unsupportedFunctions lists LuaJIT's functions that raise an error here. They
-// exist because libraries often store them without ever calling them.
+// unsupportedFunctions lists the LuaJIT functions that raise an error in this
+// interpreter. They are still defined, because libraries often store them
+// without ever calling them.
 func unsupportedFunctions() [4]unsupportedFeature {
 	return [...]unsupportedFeature{
 		{
@@ -142,7 +143,7 @@ func (s *State) newPackageLibrary(loaded *Table) *Table {
 	return pkg
 }
 
-// module implements Lua 5.1's module(name, ...).
+// defineModule implements Lua 5.1's module(name, ...).
 func defineModule(t *Thread, loaded *Table) int {
 	name := t.CheckString(1)
 	m := loaded.Field(name).Table()
@@ -181,7 +182,8 @@ func packageSeeAll(t *Thread) int {
 	return 0
 }
 
-// newIOLibrary returns the part of io that scripts use for logging.
+// newIOLibrary returns the part of Lua's io library that scripts use for
+// logging.
 func (s *State) newIOLibrary() *Table {
 	write := func(first int) Native {
 		return func(t *Thread) int {
@@ -207,7 +209,7 @@ func (t *Thread) print(text string) {
 	}
 }
 
-// debugLibrary returns the part of debug that error handlers use.
+// debugLibrary returns the part of Lua's debug library that error handlers use.
 func debugLibrary() Library {
 	return Library{
 		"getmetatable": func(t *Thread) int {
@@ -229,7 +231,7 @@ func debugLibrary() Library {
 			}
 			return t.Return(t.Arg(1))
 		},
-		// Libraries save and restore the hook, of which there never is one.
+		// Libraries save and restore the debug hook. No hook is ever set here.
 		"gethook": func(t *Thread) int { return t.Return(Value{}) },
 		"sethook": func(t *Thread) int {
 			if !t.Arg(1).IsNil() {

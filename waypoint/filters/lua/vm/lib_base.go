@@ -47,7 +47,8 @@ func (s *State) openBase() {
 	s.SetField(s.globals, "ipairs", s.iteratorFactory(eventIpairs, s.Function(nextElement), Int(0)))
 }
 
-// iteratorFactory returns pairs or ipairs.
+// iteratorFactory returns Lua's pairs or ipairs function, depending on the
+// metamethod e.
 func (s *State) iteratorFactory(e metaEvent, iterator, start Value) Value {
 	return s.Function(func(t *Thread) int {
 		handler := t.metamethod(t.Arg(1), e)
@@ -65,7 +66,7 @@ func (s *State) iteratorFactory(e metaEvent, iterator, start Value) Value {
 	}, iterator)
 }
 
-// NextEntry is Lua's next function.
+// NextEntry implements Lua's next function.
 func NextEntry(t *Thread) int {
 	key, value := t.Next(t.CheckTable(1), t.Arg(2))
 	if key.IsNil() {
@@ -90,7 +91,8 @@ func baseAssert(t *Thread) int {
 	case t.args < 2:
 		t.Errorf("assertion failed!")
 	}
-	t.raiseAt(t.Arg(2), 1) // Unlike PUC Lua, LuaJIT adds the position.
+	// Unlike PUC Lua, LuaJIT adds the position.
+	t.raiseAt(t.Arg(2), 1)
 	return 0
 }
 
@@ -99,7 +101,8 @@ func baseError(t *Thread) int {
 	return 0
 }
 
-// raiseAt raises v. A message gets the position of a level of the stack.
+// raiseAt raises v as an error. If v is a string or a number and level is
+// positive, it adds the source position of that stack level as a prefix.
 func (t *Thread) raiseAt(v Value, level int) {
 	if text, ok := v.AsString(); ok && level > 0 {
 		b := stringBuilder{t: t}
@@ -121,8 +124,8 @@ func xpcall(t *Thread) int {
 	return t.protectedCall(byXpcall, t.base+1)
 }
 
-// protect marks the running Native's frame as one that catches errors, and
-// starts the call of the function at slot.
+// protectedCall marks the frame of the running Native as one that catches
+// errors, and starts the call of the function in the given stack slot.
 func (t *Thread) protectedCall(how protection, slot int) int {
 	t.incDepth() // pcall(pcall, pcall, ...) recurses in Go.
 	t.frameAt(0).protection = how
@@ -199,7 +202,8 @@ func baseToNumber(t *Thread) int {
 	return t.Return(Number(float64(n)))
 }
 
-// toString implements tostring. A metamethod may return any value.
+// toString implements Lua's tostring. The result may be any value if v has a
+// __tostring metamethod.
 func (t *Thread) toString(v Value) Value {
 	if v.str() != nil {
 		return v
@@ -219,7 +223,7 @@ func (t *Thread) toString(v Value) Value {
 	return t.String(fmt.Sprintf("%s: %p", v.Kind(), v.p))
 }
 
-// display returns the text of v for print and string.format.
+// displayString returns v as a string for print and string.format.
 func (t *Thread) displayString(v Value) string {
 	text, ok := t.toString(v).AsString()
 	if !ok {
@@ -260,7 +264,8 @@ func setMetatable(t *Thread) int {
 	return t.Return(table.Value())
 }
 
-// load implements load and loadstring: (source or reader, name, mode, env).
+// baseLoad implements Lua's load and loadstring, whose arguments are (source or
+// reader, name, mode, env).
 func baseLoad(t *Thread) int {
 	source, isText := t.Arg(1).AsString()
 	name := t.OptString(2, source)
@@ -269,7 +274,7 @@ func baseLoad(t *Thread) int {
 		name = t.OptString(2, "=(load)")
 	}
 	reader, env := t.Arg(1), t.Arg(4).Table()
-	// Compiling in a call of its own turns a syntax error into a result.
+	// Compiling in a separate call turns a syntax error into a result.
 	frames, top, nested, depth := len(t.frames), t.top, t.nativeCalls, t.depth
 	fn, err := t.tryCall(t.Function(func(t *Thread) int {
 		if !isText {
@@ -376,7 +381,7 @@ func collectGarbage(t *Thread) int {
 	return t.Return(Int(0))
 }
 
-// proxy is the data of a userdata object that newproxy has created.
+// proxyData is the data of a userdata object that newproxy has created.
 type proxyData struct{}
 
 func newProxy(t *Thread) int {

@@ -47,8 +47,9 @@ func newCoroutine(t *Thread) *Thread {
 	return co
 }
 
-// resumeCoroutine passes the arguments from number first on to co and runs it.
-// It pushes the values that co yields or returns, and returns their number.
+// resumeCoroutine resumes co with the running Native's arguments, starting at
+// argument number first. It pushes the values that co yields or returns, and
+// returns their number.
 func (t *Thread) resumeCoroutine(co *Thread, first int) (int, *Error) {
 	switch {
 	case co.status == statusDead:

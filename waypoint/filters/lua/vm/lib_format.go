@@ -7,7 +7,8 @@ import (
 	"strings"
 )
 
-// conversion is a conversion specification of string.format, such as "%-5.2f".
+// A formatSpec is a conversion specification of string.format, such as
+// "%-5.2f".
 type formatSpec struct {
 	flags     string
 	width     int
@@ -17,7 +18,8 @@ type formatSpec struct {
 
 func (c formatSpec) hasFlag(flag string) bool { return strings.Contains(c.flags, flag) }
 
-// parseConversion parses what follows a percent sign, and returns its length.
+// parseFormatSpec parses the specification at the start of text, which follows
+// a percent sign. It also returns the specification's length.
 func parseFormatSpec(text string) (c formatSpec, length int) {
 	length = len(text) - len(strings.TrimLeft(text, "-+ #0"))
 	c.flags, c.precision = text[:length], -1
@@ -59,7 +61,7 @@ func stringFormat(t *Thread) int {
 	}
 }
 
-// write formats argument number arg.
+// write formats argument number arg of the running Native and writes it to out.
 func (c formatSpec) write(out *stringBuilder, arg int) {
 	t := out.t
 	if arg > t.args {
@@ -84,7 +86,8 @@ func (c formatSpec) write(out *stringBuilder, arg int) {
 	}
 }
 
-// pad writes prefix and text, padded to the width. Zeros go between the two.
+// writePadded writes prefix and text to out, padded to the specification's
+// width. Padding zeros go between prefix and text.
 func (c formatSpec) writePadded(out *stringBuilder, prefix, text string, zeros bool) {
 	missing := max(c.width-len(prefix)-len(text), 0)
 	switch {
@@ -170,7 +173,7 @@ func (c formatSpec) writeFloat(out *stringBuilder, n float64) {
 	c.writePadded(out, prefix, text, finite)
 }
 
-// decimal formats a finite, non-negative number for %e, %f or %g.
+// formatDecimal formats a finite, non-negative number for %e, %f or %g.
 func (c formatSpec) formatDecimal(n float64) string {
 	verb, precision := toLowerASCII(c.verb), c.precision
 	if precision < 0 {
@@ -205,7 +208,7 @@ func (c formatSpec) formatDecimal(n float64) string {
 	return mantissa + exponent
 }
 
-// quote writes text as a Lua string literal.
+// writeQuoted writes text to out as a Lua string literal.
 func writeQuoted(out *stringBuilder, text string) {
 	out.write(`"`)
 	for i := range len(text) {

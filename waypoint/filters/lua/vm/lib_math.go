@@ -70,8 +70,9 @@ func (s *State) newMathLibrary() *Table {
 	return table
 }
 
-// log10 is exact for powers of ten, as C's is. Scripts count digits with it,
-// and math.Log10(1000) is slightly less than 3.
+// log10 returns the decimal logarithm of x. Like C's log10, it is exact for
+// powers of ten. Scripts count digits with it, and math.Log10(1000) is slightly
+// less than 3.
 func log10(x float64) float64 {
 	y := math.Log10(x)
 	if whole := math.Round(y); math.Pow10(toInt(whole)) == x && x != 0 {
@@ -80,8 +81,8 @@ func log10(x float64) float64 {
 	return y
 }
 
-// extreme returns math.min or math.max. keep reports whether the best value so
-// far remains the best.
+// minMaxFunc returns an implementation of math.min or math.max. keep reports
+// whether the best value so far remains the best.
 func minMaxFunc(keep func(best, x float64) bool) Native {
 	return func(t *Thread) int {
 		t.SpendSteps(t.args)

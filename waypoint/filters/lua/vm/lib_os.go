@@ -12,7 +12,8 @@ func osLibrary() Library {
 	created := time.Now()
 	return Library{
 		"date": osDate, "time": osTime,
-		// Scripts use the clock to measure intervals, so elapsed time serves.
+		// Scripts use the clock to measure intervals, so elapsed time is
+		// sufficient.
 		"clock": func(t *Thread) int { return t.Return(Number(time.Since(created).Seconds())) },
 		"difftime": func(t *Thread) int {
 			earlier := 0.0
@@ -21,7 +22,7 @@ func osLibrary() Library {
 			}
 			return t.Return(Number(math.Trunc(t.CheckNumber(1)) - math.Trunc(earlier)))
 		},
-		// Whoever may attach a script may also read the proxy's environment.
+		// A user who may attach a script may also read the proxy's environment.
 		"getenv": func(t *Thread) int {
 			if v, ok := os.LookupEnv(t.CheckString(1)); ok {
 				return t.Return(t.String(v))
@@ -101,7 +102,7 @@ var timeLayouts = map[byte]string{
 	'T': "15:04:05", 'x': "01/02/06", 'X': "15:04:05", 'y': "06", 'Y': "2006", 'z': "-0700", 'Z': "MST", '%': "%",
 }
 
-// formatTime formats one conversion of strftime.
+// formatTime formats t for the strftime conversion with the given letter.
 func formatTime(t time.Time, letter byte) string {
 	twoDigits := func(n int) string { return strconv.Itoa(100 + n)[1:] }
 	year, week := t.ISOWeek()

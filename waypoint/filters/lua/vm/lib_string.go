@@ -34,8 +34,8 @@ func stringLibrary() Library {
 	}
 }
 
-// substring returns the bytes first to last, counted from 1. Negative positions
-// count from the end.
+// substring returns the bytes of text from first to last inclusive, counted
+// from 1. Negative positions count from the end.
 func substring(text string, first, last int) string {
 	if first < 0 {
 		first += len(text) + 1
@@ -93,7 +93,8 @@ func stringRep(t *Thread) int {
 	return t.Return(adoptString(b))
 }
 
-// stringFind implements string.find if positions is true, and else string.match.
+// stringFind implements string.find if positions is true, and string.match
+// otherwise.
 func stringFind(t *Thread, positions bool) int {
 	text, pattern, from := t.CheckString(1), t.CheckString(2), t.OptInt(3, 1)
 	if from < 0 {
@@ -163,7 +164,8 @@ func stringGsub(t *Thread) int {
 	return t.Return(out.finish(), Int(n))
 }
 
-// replace writes the replacement for the match from from to end.
+// writeReplacement writes the string.gsub replacement for the match
+// p.text[from:end] to out.
 func (p *patternMatcher) writeReplacement(out *stringBuilder, replacement Value, from, end int) {
 	t := p.t
 	var v Value
@@ -192,8 +194,8 @@ func (p *patternMatcher) writeReplacement(out *stringBuilder, replacement Value,
 	out.write(text)
 }
 
-// expand writes a template in which %1 to %9 stand for captures, and %0 for the
-// whole match.
+// expandTemplate writes a string.gsub replacement template to out. It replaces
+// %1 to %9 with the captures, and %0 with the whole match.
 func (p *patternMatcher) expandTemplate(out *stringBuilder, template string, from, end int) {
 	for {
 		plain, rest, found := strings.Cut(template, "%")

@@ -1,6 +1,7 @@
 package vm
 
-// As in Lua 5.1, the functions of the table library ignore metamethods.
+// tableLibrary returns Lua's table library. As in Lua 5.1, its functions ignore
+// metamethods.
 func tableLibrary() Library {
 	return Library{
 		"insert": tableInsert, "remove": tableRemove, "concat": tableConcat, "sort": tableSort, "move": tableMove,
@@ -128,9 +129,9 @@ func tableMove(t *Thread) int {
 	return t.Return(to.Value())
 }
 
-// sorter is a quicksort with a median-of-three pivot. Lua's sort is not stable,
-// so it makes the same comparisons as LuaJIT's in order to leave equal elements
-// in the same order.
+// A tableSorter implements table.sort as a quicksort with a median-of-three
+// pivot. Lua's sort is not stable, so it makes the same comparisons as LuaJIT
+// in order to leave equal elements in the same order.
 type tableSorter struct {
 	t        *Thread
 	table    *Table
@@ -162,7 +163,8 @@ func (s tableSorter) less(a, b Value) bool {
 	return s.t.Call(s.lessFunc, a, b).Truthy()
 }
 
-// sort sorts the elements lo to hi. It recurses only into the smaller part.
+// sort sorts the elements lo to hi inclusive. It recurses only into the smaller
+// partition.
 func (s tableSorter) sort(lo, hi int) {
 	for lo < hi {
 		if s.less(s.at(hi), s.at(lo)) {
@@ -191,7 +193,8 @@ func (s tableSorter) sort(lo, hi int) {
 	}
 }
 
-// partition moves the pivot from hi-1 to its final position and returns that.
+// partition partitions the elements lo to hi around the pivot at hi-1, and
+// returns the pivot's final position.
 func (s tableSorter) partition(lo, hi int) int {
 	pivot := s.at(hi - 1)
 	for i, j := lo, hi-1; ; s.swap(i, j) {

@@ -16,7 +16,8 @@ var (
 	firstSeed    = flag.Uint64("seed", 1, "seed of the first program")
 )
 
-// luajitMain runs the programs on standard input, which end with a form feed.
+// luajitMain is a Lua script that runs the programs on standard input. Each
+// program ends with a form feed.
 const luajitMain = `
 local run = dofile("testdata/driver.lua")
 for source in io.read("*a"):gmatch("(.-)\f") do io.write(run(source), "\n") end`

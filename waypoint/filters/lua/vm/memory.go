@@ -12,11 +12,12 @@ import (
 // reservation. The reservation includes headroom in proportion to the reachable
 // memory, so the cost of measuring is proportional to the bytes allocated.
 
-// Budget is where a State reserves its memory.
+// A Budget is the pool from which a [State] reserves its memory.
 type Budget interface {
-	// Reserve reserves n more bytes. It returns false if they are not available.
+	// Reserve reserves n more bytes. It returns false if they are not
+	// available.
 	Reserve(n int) bool
-	// Release returns n reserved bytes.
+	// Release returns n reserved bytes to the budget.
 	Release(n int)
 }
 
@@ -34,24 +35,27 @@ const (
 	frameSize    = int(unsafe.Sizeof(frame{}))
 )
 
-// slack is how many bytes a state may allocate beyond its reservation. It lets
-// small scripts keep running while large requests have exhausted the budget.
+// slackBytes is the number of bytes that a state may allocate beyond its
+// reservation. It lets small scripts keep running while large requests have
+// exhausted the budget.
 const slackBytes = 32 << 10
 
-// account is the memory accounting of a State. All sizes are in bytes.
+// A memoryAccount tracks the memory of a State. All sizes are in bytes.
 type memoryAccount struct {
-	budget          Budget
-	reserved        int
-	live            int // reachable at the last measurement
-	retained        int // the part of live that does not depend on a task
-	used            int // live plus what has been allocated since
-	total           int // allocated since the state was created
-	closedTaskBytes int // allocated by the tasks that were closed since the last measurement
+	budget   Budget
+	reserved int
+	live     int // reachable at the last measurement
+	retained int // the part of live that does not depend on a task
+	used     int // live plus later allocations
+	total    int // allocated since the state was created
+	// closedTaskBytes is the memory allocated by the tasks that were closed
+	// since the last measurement.
+	closedTaskBytes int
 	epoch           uint32
 }
 
 // alloc counts n bytes that are about to be allocated. It aborts the running
-// task if they do not fit.
+// task if the budget cannot cover them.
 func (s *State) alloc(n int) {
 	s.total += n
 	if s.used += n; s.used > s.reserved+slackBytes && s.current != nil {
@@ -67,7 +71,8 @@ func (s *State) remeasureAndReserve(n int) {
 	s.used += n
 }
 
-// reserveFor adjusts the reservation so that it covers need, with headroom.
+// reserveFor adjusts the reservation so that it covers need bytes, with
+// headroom. It returns false if the memory is not available.
 func (s *State) reserveFor(need int) bool {
 	small := need < 4*slackBytes && need < s.reserved+slackBytes/2
 	return s.setReservation(need+need/2) || s.setReservation(need+need/16) || small
@@ -83,12 +88,13 @@ func (s *State) setReservation(total int) bool {
 	return true
 }
 
-// RetainsMore reports whether more than limit bytes are reachable from the
-// globals, and so outlive all tasks. It notices growth only after the state has
-// measured its memory.
+// RetainsMoreThan reports whether more than limit bytes are reachable from the
+// globals, and therefore outlive all tasks. It notices growth only after the
+// state has measured its memory.
 func (s *State) RetainsMoreThan(limit int) bool {
 	if s.retained > limit {
-		s.measure() // The script may have dropped the data since.
+		// The script may have dropped the data since.
+		s.measure()
 	}
 	return s.retained > limit
 }
@@ -123,7 +129,7 @@ func (s *State) measure() {
 	s.steps -= w.visited / 4
 }
 
-// walker marks reachable objects and adds up their sizes.
+// A heapWalker marks the reachable Lua objects and adds up their sizes.
 type heapWalker struct {
 	epoch   uint32
 	mode    Value   // the string "__mode"
@@ -133,7 +139,8 @@ type heapWalker struct {
 	visited int
 }
 
-// markOf returns the mark of an object that can refer to others, or nil.
+// markOf returns a pointer to the mark of v, or nil if v is not an object that
+// can refer to other objects.
 func markOf(v Value) *uint32 {
 	switch v.Kind() {
 	case KindTable:
@@ -227,7 +234,8 @@ func (w *heapWalker) visitFunction(f *function) {
 	w.visitProto(f.proto)
 }
 
-// proto recurses no deeper than the parser's limit on nesting.
+// visitProto counts p and its nested functions. The parser's limit on nesting
+// bounds the recursion.
 func (w *heapWalker) visitProto(p *funcProto) {
 	if p.mark == w.epoch {
 		return
@@ -248,7 +256,8 @@ func (w *heapWalker) visitThread(t *Thread) {
 	for _, v := range t.stack[:end] {
 		w.add(v)
 	}
-	clear(t.stack[end:]) // Leftovers would keep uncounted objects alive.
+	// Leftovers would keep uncounted objects alive.
+	clear(t.stack[end:])
 	for i := range t.frames {
 		w.add(t.frames[i].fn.value())
 	}
@@ -277,21 +286,21 @@ func (w *heapWalker) clearWeak() {
 	}
 }
 
-// Scratch counts n bytes that the running Native holds outside of Lua values
-// until it returns.
+// ChargeScratch counts n bytes that the running [Native] holds outside of Lua
+// values. The bytes stay counted until the Native returns.
 func (t *Thread) ChargeScratch(n int) {
 	t.alloc(n)
 	t.scratchBytes += n
 }
 
-// Keep counts n bytes that the host holds until the task is closed. A negative
-// n undoes an earlier call.
+// ChargeRetained counts n bytes that the host holds until the task is closed. A
+// negative n undoes an earlier call.
 func (t *Thread) ChargeRetained(n int) {
 	t.alloc(max(n, 0))
 	t.task.keptBytes += n
 }
 
-// buffer builds a string inside a Native, in counted memory.
+// A stringBuilder builds a string inside a Native, and counts its memory.
 type stringBuilder struct {
 	t     *Thread
 	bytes []byte
@@ -308,7 +317,8 @@ func (b *stringBuilder) write(text string) {
 	b.bytes = append(b.bytes, text...)
 }
 
-// finish returns the string. The buffer must not be used afterwards.
+// finish returns the built string as a Lua value. The builder must not be used
+// afterwards.
 func (b *stringBuilder) finish() Value {
 	if len(b.bytes) < 256 {
 		return b.t.Bytes(b.bytes)

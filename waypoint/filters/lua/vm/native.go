@@ -9,7 +9,8 @@ import (
 // This file has the methods with which a Native reads its arguments, returns
 // results and raises errors. Arguments are numbered from 1.
 
-// Arg returns argument i, or nil if there is no such argument.
+// Arg returns argument i of the running [Native], counted from 1. It returns
+// Lua's nil if there is no such argument.
 func (t *Thread) Arg(i int) Value {
 	if i > t.args {
 		return Value{}
@@ -17,8 +18,8 @@ func (t *Thread) Arg(i int) Value {
 	return t.stack[t.base+i-1]
 }
 
-// Push pushes a result. A value on the stack also counts as reachable, so a
-// Native pushes a table before it fills it.
+// Push pushes a result on the stack. A value on the stack also counts as
+// reachable, so a Native pushes a table before filling it.
 func (t *Thread) Push(v Value) {
 	if t.top >= len(t.stack) {
 		t.growStack(t.top + 1)
@@ -95,7 +96,7 @@ func (t *Thread) checkKind(i int, k Kind) Value {
 	return v
 }
 
-// toNumber is Value.Float with a charge for parsing a string.
+// toNumber is like [Value.Float], but charges steps for parsing a string.
 func (t *Thread) toNumber(v Value) (float64, bool) {
 	if s := v.str(); s != nil {
 		t.SpendSteps(10 + len(s.text))
@@ -145,8 +146,9 @@ func (t *Thread) runtimeError(format string, args ...any) {
 	t.Raise(t.String(t.positionAt(0) + fmt.Sprintf(format, args...)))
 }
 
-// typeError raises the error for an operand that does not support an action.
-// operand is 0 or 1 for the operands of the current instruction, or noOperand.
+// typeError raises the error for a value v that does not support an action.
+// operand is 0 or 1 if v is that operand of the current instruction, and
+// noOperand otherwise.
 func (t *Thread) typeError(v Value, action string, operand int) {
 	if name := t.operandName(0, operand); name != "" {
 		t.runtimeError("attempt to %s %s (a %s value)", action, name, v.Kind())
@@ -164,7 +166,7 @@ func (t *Thread) frameAt(level int) *frame {
 	return &t.frames[len(t.frames)-1-level]
 }
 
-// origin returns the source of the current instruction of a Lua function. It
+// currentPos returns the source position of the frame's current instruction. It
 // returns nil if f is nil or belongs to a Native.
 func (f *frame) currentPos() *sourcePos {
 	if f == nil || f.fn.proto == nil {
@@ -183,8 +185,8 @@ func (t *Thread) operandName(level, operand int) string {
 	return ""
 }
 
-// where returns "chunk:line: " for a level of the stack, or "" if that is not a
-// Lua function.
+// positionAt returns "chunk:line: " for the given level of the call stack, or
+// "" if that level is not a Lua function.
 func (t *Thread) positionAt(level int) string {
 	f := t.frameAt(level)
 	if o := f.currentPos(); o != nil {
@@ -193,7 +195,8 @@ func (t *Thread) positionAt(level int) string {
 	return ""
 }
 
-// position is like where for the innermost Lua function.
+// position returns "chunk:line: " for the innermost Lua function on the call
+// stack, or "" if there is none.
 func (t *Thread) position() string {
 	for level := range t.frames {
 		if where := t.positionAt(level); where != "" {

@@ -25,9 +25,9 @@ func formatNumber(n float64) string {
 	return strconv.FormatFloat(n, 'g', 14, 64)
 }
 
-// roundTieUp formats n with a verb ('e' or 'f') and a precision if n is an exact
-// tie that strconv would round toward zero. LuaJIT rounds all ties away from
-// zero. It returns false for any other number.
+// roundTieUp formats n with a verb ('e' or 'f') and a precision if n is an
+// exact tie that strconv would round toward zero. LuaJIT rounds all ties away
+// from zero. It returns false for any other number.
 func roundTieUp(n float64, verb byte, precision int) (string, bool) {
 	var buf [64]byte
 	digits, exponent, _ := strings.Cut(unsafeString(strconv.AppendFloat(buf[:0], n, verb, precision+1, 64)), "e")
@@ -90,7 +90,8 @@ func toInt(n float64) int {
 	return math.MinInt32
 }
 
-// The character classes are those of ASCII, because Lua strings are bytes.
+// spaceChars lists the white space characters. All character classes are ASCII
+// only, because Lua strings are byte strings.
 
 const spaceChars = " \t\n\v\f\r"
 

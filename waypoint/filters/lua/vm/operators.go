@@ -4,7 +4,7 @@ package vm
 // called like any other function: the operator starts the call and returns
 // false, and the interpreter loop continues with the new frame.
 
-// event identifies a field of a metatable.
+// A metaEvent identifies a field of a metatable, such as __index.
 type metaEvent uint8
 
 const (
@@ -38,7 +38,7 @@ func (e metaEvent) String() string {
 	}[e]
 }
 
-// maxChain is LuaJIT's limit on a chain of __index or __newindex tables.
+// maxIndexChain is LuaJIT's limit on a chain of __index or __newindex tables.
 const maxIndexChain = 100
 
 func (s *State) metatable(v Value) *Table {
@@ -58,7 +58,7 @@ func (s *State) metamethod(v Value, e metaEvent) Value {
 	return Value{}
 }
 
-// eitherMetamethod returns the metamethod of x, or else that of y.
+// eitherMetamethod returns the metamethod e of x, or that of y if x has none.
 func (s *State) eitherMetamethod(x, y Value, e metaEvent) Value {
 	if handler := s.metamethod(x, e); !handler.IsNil() {
 		return handler
@@ -66,7 +66,8 @@ func (s *State) eitherMetamethod(x, y Value, e metaEvent) Value {
 	return s.metamethod(y, e)
 }
 
-// startMetamethod calls handler above the registers of the running function.
+// startMetamethod starts a call of handler, using the stack slots above the
+// registers of the running function.
 func (t *Thread) startMetamethod(results resultTarget, handler Value, args ...Value) {
 	f := &t.frames[len(t.frames)-1]
 	slot := int(f.base) + f.fn.proto.registers
@@ -82,8 +83,9 @@ func (t *Thread) startMetamethod(results resultTarget, handler Value, args ...Va
 	t.enterCall(slot, len(args), results)
 }
 
-// lookup follows __index tables. It returns either the value, or a function to
-// call and the object to call it with.
+// lookupIndex looks up object[key], following __index tables. It returns either
+// the value and a nil handler, or the object to pass to an __index function and
+// that function.
 func (t *Thread) lookupIndex(object, key Value) (v, handler Value) {
 	t.spendOnCompare(key)
 	operand := 0
@@ -110,7 +112,8 @@ func (t *Thread) lookupIndex(object, key Value) (v, handler Value) {
 	return Value{}, Value{}
 }
 
-// get stores object[key] in the stack slot to.
+// getIndexed stores object[key] in the stack slot to. It returns false if it
+// started a metamethod call instead.
 func (t *Thread) getIndexed(object, key Value, to int) (done bool) {
 	v, handler := t.lookupIndex(object, key)
 	if handler.IsNil() {
@@ -121,7 +124,8 @@ func (t *Thread) getIndexed(object, key Value, to int) (done bool) {
 	return false
 }
 
-// index returns object[key] to a Native.
+// index returns object[key], and calls an __index metamethod if necessary. It
+// is for use by a Native.
 func (t *Thread) index(object, key Value) Value {
 	v, handler := t.lookupIndex(object, key)
 	if handler.IsNil() {
@@ -130,7 +134,8 @@ func (t *Thread) index(object, key Value) Value {
 	return t.Call(handler, v, key)
 }
 
-// set assigns v to object[key].
+// setIndexed assigns v to object[key]. It returns false if it started a
+// metamethod call instead.
 func (t *Thread) setIndexed(object, key, v Value) (done bool) {
 	operand := 0
 	for range maxIndexChain {
@@ -153,7 +158,8 @@ func (t *Thread) setIndexed(object, key, v Value) (done bool) {
 	return true
 }
 
-// rawSet is Set for a key that a script has chosen.
+// rawSet is like [State.Set], but raises an error if key is nil or NaN. It is
+// for keys that a script has chosen.
 func (t *Thread) rawSet(table *Table, key, v Value) {
 	if key.IsNil() {
 		t.runtimeError("table index is nil")
@@ -164,7 +170,9 @@ func (t *Thread) rawSet(table *Table, key, v Value) {
 	t.Set(table, key, v)
 }
 
-// arithmetic handles operands that are not both numbers.
+// arithmetic applies op to operands that are not both numbers, and stores the
+// result in the stack slot to. It converts numeric strings or starts a
+// metamethod call.
 func (t *Thread) arithmetic(op opcode, x, y Value, to int) {
 	a, xOK := t.toNumber(x)
 	b, yOK := t.toNumber(y)
@@ -183,7 +191,8 @@ func (t *Thread) arithmetic(op opcode, x, y Value, to int) {
 	}
 }
 
-// length stores #v in the stack slot to.
+// length stores #v in the stack slot to. It returns false if it started a
+// metamethod call instead.
 func (t *Thread) length(v Value, to int) (done bool) {
 	if s := v.str(); s != nil {
 		t.stack[to] = Int(len(s.text))
@@ -200,8 +209,9 @@ func (t *Thread) length(v Value, to int) (done bool) {
 	return true
 }
 
-// compare handles operands that are not both numbers. jumpIf is the result for
-// which the instruction's jump is taken.
+// compare compares two operands that are not both numbers. jumpIf is the result
+// for which the instruction's jump is taken. done is false if compare started a
+// metamethod call instead.
 func (t *Thread) compare(op opcode, x, y Value, jumpIf bool) (result, done bool) {
 	var handler Value
 	if a, b := x.str(), y.str(); a != nil && b != nil {
@@ -251,7 +261,8 @@ func (t *Thread) compareError(x, y Value) {
 	t.runtimeError("attempt to compare %s with %s", a, b)
 }
 
-// less returns x < y to a Native.
+// less reports whether x < y, and calls an __lt metamethod if necessary. It is
+// for use by a Native.
 func (t *Thread) less(x, y Value) bool {
 	if x.isNumber() && y.isNumber() {
 		return x.float() < y.float()
@@ -270,7 +281,8 @@ func (t *Thread) less(x, y Value) bool {
 func isStringOrNumber(v Value) bool { return v.isNumber() || v.str() != nil }
 
 // concat concatenates the stack slots first to last, from right to left, and
-// leaves the result in the first.
+// leaves the result in slot first. It returns false if it started a metamethod
+// call.
 func (t *Thread) concat(first, last int) (done bool) {
 	for last > first {
 		x, y := t.stack[last-1], t.stack[last]
@@ -306,14 +318,15 @@ func (t *Thread) concatError(v Value, i int) {
 	t.typeError(v, "concatenate", noOperand)
 }
 
-// longString is the length from which a concatenation gets spare capacity.
+// longStringLen is the minimum length at which the result of a concatenation
+// gets spare capacity.
 const longStringLen = 256
 
 // join concatenates strings and numbers. It overwrites the numbers in parts.
 //
-// Scripts often build a string with s = s .. piece, which would take quadratic
+// Scripts often build a string with s = s .. x, which would take quadratic
 // time. A long result therefore gets spare capacity, and the next concatenation
-// that starts with it appends in place.
+// that starts with that result appends in place.
 func (s *State) join(parts []Value) Value {
 	size := 0
 	for i, v := range parts {

@@ -2,13 +2,13 @@ package vm
 
 import "slices"
 
-// These limits are LuaJIT's.
+// These limits are the same as in LuaJIT.
 const (
 	maxSyntaxDepth = 200
 	maxLocals      = 200
 )
 
-// Reference is a use of a name that the script does not declare.
+// A Reference is a use of a name that the script does not declare.
 type Reference struct {
 	Line int
 	// Name is a global ("jit"), a field of a global ("io.open"), a method
@@ -16,12 +16,14 @@ type Reference struct {
 	Name string
 }
 
-// parser builds the syntax tree of a chunk.
+// A parser builds the syntax tree of a chunk.
 type parser struct {
 	lexer
-	function   *functionNode
-	scope      []*variable // the visible variables, innermost last
-	firstLocal int         // where the variables of function begin in scope
+	function *functionNode
+	scope    []*variable // the visible variables, innermost last
+	// firstLocal is the index in scope of the current function's first
+	// variable.
+	firstLocal int
 	depth      int
 	observe    func(Reference) // may be nil
 }
@@ -59,7 +61,9 @@ func (p *parser) expect(t token) {
 	}
 }
 
-// close expects the token that closes a construct that was opened on a line.
+// expectClosing consumes the token closing, which ends a construct that the
+// token opening began on the given line. It raises a syntax error if the token
+// is missing.
 func (p *parser) expectClosing(closing, opening token, line int) {
 	if p.token != closing && line != p.line {
 		p.fail("'%s' expected (to close '%s' at line %d)", closing, opening, line)
@@ -91,7 +95,8 @@ func (p *parser) newVariable(name string) *variable {
 	return &variable{name: name, owner: p.function}
 }
 
-// variables reads a list of names. They are not visible until they are declared.
+// parseVariables parses a list of variable names. The variables are not visible
+// until they are declared.
 func (p *parser) parseVariables() []*variable {
 	list := []*variable{p.newVariable(p.parseName())}
 	for p.accept(",") {
@@ -132,7 +137,8 @@ func (p *parser) atBlockEnd() bool {
 	return p.token == tokenEOF || p.token == "end" || p.token == "else" || p.token == "elseif" || p.token == "until"
 }
 
-// statements parses a block and leaves its variables in scope.
+// parseStatements parses the statements of a block and leaves the block's
+// variables in scope.
 func (p *parser) parseStatements() []*stmt {
 	p.incDepth()
 	var list []*stmt
@@ -152,7 +158,8 @@ func (p *parser) parseStatements() []*stmt {
 	return list
 }
 
-// block parses a block of s in which the given variables are visible.
+// parseBlock parses a block in which the given variables are visible, and
+// appends it to s.blocks.
 func (p *parser) parseBlock(s *stmt, variables ...*variable) {
 	outer := len(p.scope)
 	p.declare(variables...)
@@ -313,7 +320,8 @@ func (p *parser) parseExpr() *expr { return p.parseOperation(0) }
 
 const unaryPrecedence = 7
 
-// precedence returns how tightly a binary operator binds, or 0 for other tokens.
+// precedence returns how tightly a binary operator binds, or 0 for other
+// tokens.
 func precedence(t token) int {
 	switch t {
 	case "or":
@@ -334,7 +342,8 @@ func precedence(t token) int {
 	return 0
 }
 
-// operation parses an expression whose operators bind tighter than floor.
+// parseOperation parses an expression whose operators have a higher precedence
+// than floor.
 func (p *parser) parseOperation(floor int) *expr {
 	p.incDepth()
 	var e *expr
@@ -386,7 +395,7 @@ func (p *parser) parseOperand() *expr {
 	return p.newExpr(e)
 }
 
-// key reads a name that is used as a string.
+// parseKey parses a name that is used as a string key.
 func (p *parser) parseKey() *expr { return p.newExpr(expr{kind: exprString, text: p.parseName()}) }
 
 func (p *parser) parseField(object *expr) *expr {
@@ -397,8 +406,8 @@ func (p *parser) parseField(object *expr) *expr {
 	return p.newExpr(expr{kind: exprIndex, left: object, right: key})
 }
 
-// suffixed parses a name or a parenthesized expression, and the indexes and
-// calls that follow it.
+// parseSuffixedExpr parses a name or a parenthesized expression, and the
+// indexes and calls that follow it.
 func (p *parser) parseSuffixedExpr() *expr {
 	var e *expr
 	switch line := p.line; {

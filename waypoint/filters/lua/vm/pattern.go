@@ -2,9 +2,9 @@ package vm
 
 import "strings"
 
-// matcher matches a pattern against a string (Lua 5.1 manual, section 5.4.1,
-// plus %f and %g). Backtracking is charged as steps, so a pattern that takes
-// exponential time aborts the task.
+// A patternMatcher matches a Lua pattern against a string (Lua 5.1 manual,
+// section 5.4.1, plus %f and %g). Backtracking is charged as steps, so a
+// pattern that takes exponential time aborts the task.
 type patternMatcher struct {
 	t             *Thread
 	text, pattern string
@@ -14,31 +14,35 @@ type patternMatcher struct {
 	captures      [maxCaptures]captureSpan
 }
 
-// These limits are LuaJIT's. Exceeding them is an ordinary error.
+// These limits are the same as in LuaJIT. Exceeding them raises an error that
+// scripts can catch.
 const (
 	maxCaptures   = 32
 	maxMatchDepth = 200
 )
 
-// span is the extent of a capture.
+// A captureSpan is the range of the subject string that a capture covers.
 type captureSpan struct{ from, to int }
 
-// Special values of span.to.
+// Special values of captureSpan.to.
 const (
 	captureUnfinished = -1
 	capturePosition   = -2 // "()"
 )
 
-// noMatch is returned instead of the end of a match.
+// noMatch is returned instead of the end position of a match if the pattern
+// does not match.
 const noMatch = -1
 
-// at matches the pattern at position s and returns the end of the match.
+// matchAt matches the whole pattern at position s of the subject. It returns
+// the end of the match, or noMatch.
 func (p *patternMatcher) matchAt(s int) int {
 	p.captureCount, p.depth = 0, 0
 	return p.match(s, 0)
 }
 
-// match matches the pattern from i on against the text from s on.
+// match matches p.pattern[i:] against p.text[s:]. It returns the end of the
+// match, or noMatch.
 func (p *patternMatcher) match(s, i int) int {
 	if p.depth++; p.depth > maxMatchDepth {
 		p.t.Errorf("pattern too complex")
@@ -94,7 +98,8 @@ func (p *patternMatcher) matchItems(s, i int) int {
 	return s
 }
 
-// longest matches a greedy repetition of class, followed by the pattern from i on.
+// matchGreedy matches the longest possible repetition of class at position s,
+// followed by p.pattern[i:].
 func (p *patternMatcher) matchGreedy(s int, class string, i int, atLeastOne bool) int {
 	end := s
 	for p.matches(end, class) {
@@ -112,7 +117,8 @@ func (p *patternMatcher) matchGreedy(s int, class string, i int, atLeastOne bool
 	return noMatch
 }
 
-// shortest is like longest for a lazy repetition.
+// matchLazy matches the shortest possible repetition of class at position s,
+// followed by p.pattern[i:].
 func (p *patternMatcher) matchLazy(s int, class string, i int) int {
 	for ; ; s++ {
 		p.spend(1 + len(class)/4)
@@ -150,8 +156,8 @@ func (p *patternMatcher) closeCapture(s, i int) int {
 	return noMatch
 }
 
-// special matches the %b, %f or back reference at i. It returns the next
-// positions in the text and in the pattern.
+// matchSpecial matches the %b, %f or back reference at position i of the
+// pattern. It returns the next positions in the subject and in the pattern.
 func (p *patternMatcher) matchSpecial(s, i int) (end, next int) {
 	switch rest := p.pattern[i+2:]; p.pattern[i+1] {
 	case 'b':
@@ -181,7 +187,8 @@ func (p *patternMatcher) matchSpecial(s, i int) (end, next int) {
 	return s + len(again), i + 2
 }
 
-// byteAt returns 0 for a position outside of the text.
+// byteAt returns the byte at position s of the subject, or 0 if s is out of
+// range.
 func (p *patternMatcher) byteAt(s int) byte {
 	if s < 0 || s >= len(p.text) {
 		return 0
@@ -232,7 +239,8 @@ func (p *patternMatcher) classEnd(i int) int {
 	return i + 1
 }
 
-// matches reports whether the text has a character of the class at s.
+// matches reports whether the character at position s of the subject belongs to
+// class.
 func (p *patternMatcher) matches(s int, class string) bool {
 	if s >= len(p.text) {
 		return false
@@ -317,7 +325,8 @@ func (p *patternMatcher) capture(k, s, end int) Value {
 	return p.t.String(p.text[p.captures[k].from:p.captures[k].to])
 }
 
-// push pushes the first n captures.
+// pushCaptures pushes the first n captures of the match from s to end, and
+// returns n.
 func (p *patternMatcher) pushCaptures(n, s, end int) int {
 	for k := range n {
 		p.t.Push(p.capture(k, s, end))
@@ -332,7 +341,8 @@ func (p *patternMatcher) spend(n int) {
 	p.unchargedWork %= 2
 }
 
-// search finds the first match at or after s, or only at s if it is anchored.
+// search finds the first match at or after position s, or only at s if anchored
+// is true. end is noMatch if there is no match.
 func (p *patternMatcher) search(s int, anchored bool) (from, end int) {
 	literal := p.firstLiteral()
 	for ; s <= len(p.text); s++ {

@@ -15,13 +15,13 @@ var (
 	ErrInternal     = errors.New("internal error in the Lua interpreter")
 )
 
-// Error is an error that a script raised or caused, or the reason why its task
-// was aborted.
+// An Error is an error that a script raised or caused, or the reason why its
+// task was aborted.
 type Error struct {
 	// Aborted is the argument of Abort, or nil for an error that scripts can
 	// catch.
 	Aborted error
-	// Unsupported reports that the script used a feature of LuaJIT that this
+	// Unsupported is true if the script used a feature of LuaJIT that this
 	// interpreter does not provide.
 	Unsupported bool
 
@@ -46,7 +46,7 @@ func (e *Error) Unwrap() error { return e.Aborted }
 // Abort ends the running task with an error that scripts cannot catch.
 func Abort(reason error) { panic(&Error{Aborted: reason}) }
 
-// State is a set of Lua globals together with the tasks that run on them.
+// A State is a set of Lua globals together with the tasks that run on them.
 //
 // A State is not safe for concurrent use. Callers hold its lock while they use
 // the state or any of its values. Tasks interleave only where one of them
@@ -55,7 +55,7 @@ type State struct {
 	sync.Mutex
 	memoryAccount
 
-	// Registry keeps values that only the host refers to.
+	// Registry keeps alive the values that only the host refers to.
 	Registry *Table
 	// Print receives the output of print and io.write. It may be nil.
 	Print func(t *Thread, text string)
@@ -68,15 +68,15 @@ type State struct {
 
 	// These fields belong to the task that is running.
 	current *Thread // nil if no task is running
-	steps   int     // what the task may still spend
+	steps   int     // steps that the task has left
 	depth   int     // how many interpreter loops are on the Go stack
 
 	tasks     *Thread // the list of open tasks
 	spareTask *Thread // a closed task, for reuse
 	gray      []Value // for reuse by measure
 
-	// appending is the result of the last long concatenation, and appendBuffer
-	// is its memory. See join.
+	// lastConcat is the result of the last long concatenation, and
+	// lastConcatBuf is its backing memory. See [State.join].
 	lastConcat    *luaString
 	lastConcatBuf []byte
 }
@@ -99,11 +99,12 @@ func (s *State) Globals() *Table { return s.globals }
 // Close releases the state's reservation. All its tasks must be closed.
 func (s *State) Close() { s.setReservation(0) }
 
-// bytesPerStep is how many bytes can be copied or compared in about the time of
-// one instruction.
+// bytesPerStep is the number of bytes that can be copied or compared in about
+// the time of one instruction.
 const bytesPerStep = 32
 
-// Spend charges n steps to the running task, and aborts it if it has none left.
+// SpendSteps charges n steps to the running task, and aborts the task if it has
+// no steps left.
 func (s *State) SpendSteps(n int) {
 	if s.steps -= n; s.steps < 0 && s.current != nil {
 		Abort(ErrStepLimit)
@@ -113,14 +114,14 @@ func (s *State) SpendSteps(n int) {
 // SpendBytes charges the steps for copying or comparing n bytes.
 func (s *State) SpendBytes(n int) { s.SpendSteps(n / bytesPerStep) }
 
-// spendOn charges the steps for comparing v with another value.
+// spendOnCompare charges the steps for comparing v with another value.
 func (s *State) spendOnCompare(v Value) {
 	if o := v.str(); o != nil {
 		s.SpendBytes(len(o.text))
 	}
 }
 
-// Grant lets the running task spend n more steps.
+// GrantSteps lets the running task spend n more steps.
 func (s *State) GrantSteps(n int) { s.steps += n }
 
 // NewTask returns a thread on which the host can run a function. host is
@@ -146,9 +147,9 @@ func (t *Thread) Host() any { return t.task.host }
 func (t *Thread) IsTask() bool { return t.task == t }
 
 // Resume starts a task or continues it after a yield, and lets it spend the
-// given number of steps. push pushes the function and its arguments the first
-// time, and the results of the yield afterwards. Resume reports whether the
-// task has yielded. The error is always an *Error.
+// given number of steps. On the first call, push must push the function and its
+// arguments. On later calls, it must push the results of the yield. Resume
+// reports whether the task has yielded. A non-nil error is always an [*Error].
 func (t *Thread) Resume(steps int, push func(*Thread)) (yielded bool, _ error) {
 	s := t.State
 	s.steps, s.depth = steps, 0
@@ -200,6 +201,7 @@ func (s *State) CloseTask(t *Thread) {
 	}
 	if s.closedTaskBytes > max(s.live/4, slackBytes) || s.reserved == 0 {
 		s.measure()
-		s.reserveFor(s.live) // If this fails, so does the next task that allocates.
+		// If this fails, so does the next task that allocates.
+		s.reserveFor(s.live)
 	}
 }

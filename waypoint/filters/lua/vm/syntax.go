@@ -5,7 +5,7 @@ import "unsafe"
 // This file defines the syntax tree. The parser resolves names, so the compiler
 // knows which variables closures capture before it emits their declarations.
 
-// variable is a local variable or a parameter.
+// A variable is a local variable or a parameter.
 type variable struct {
 	name     string
 	owner    *functionNode
@@ -49,7 +49,7 @@ type expr struct {
 	function    *functionNode
 }
 
-// multiple reports whether e can have any number of values.
+// isMultiValue reports whether e can have any number of values.
 func (e *expr) isMultiValue() bool { return e.kind == exprCall || e.kind == exprVarargs }
 
 type stmtKind uint8
@@ -60,12 +60,13 @@ const (
 	stmtLocalFunction                 // like stmtLocal, but the function can see the variable
 	stmtAssign                        // targets = values
 	stmtDo                            // do blocks[0] end
-	stmtIf                            // values are the conditions of blocks; an extra block is the else part
-	stmtWhile                         // while values[0] do blocks[0] end
-	stmtRepeat                        // repeat blocks[0] until values[0]
-	stmtNumericFor                    // for variables[0] = values do blocks[0] end
-	stmtGenericFor                    // for variables in values do blocks[0] end
-	stmtReturn                        // return values
+	// Values are the conditions of blocks; an extra block is the else part.
+	stmtIf
+	stmtWhile      // while values[0] do blocks[0] end
+	stmtRepeat     // repeat blocks[0] until values[0]
+	stmtNumericFor // for variables[0] = values do blocks[0] end
+	stmtGenericFor // for variables in values do blocks[0] end
+	stmtReturn     // return values
 	stmtBreak
 	stmtGoto  // goto label
 	stmtLabel // ::label::
@@ -80,6 +81,6 @@ type stmt struct {
 	blocks          [][]*stmt
 }
 
-// nodeSize is what a node counts as while a chunk is compiled. It includes the
-// code that is generated for it.
+// nodeSize is the memory charged for each syntax tree node while a chunk is
+// compiled, in bytes. It includes the code that is generated for the node.
 const nodeSize = int(max(unsafe.Sizeof(expr{}), unsafe.Sizeof(stmt{}))) + 32

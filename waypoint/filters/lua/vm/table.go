@@ -12,11 +12,12 @@ import (
 // len(array)+1 never has a value, so len(array) is always a valid length.
 type Table struct {
 	array []Value
-	// entries keeps the key of a removed value until the next rehash, so that
-	// a traversal can continue from it.
+	// entries keeps the key of a removed value until the next rehash, so that a
+	// traversal can continue from it.
 	entries []tableEntry
-	// index is an open-addressing hash table of positions in entries, plus
-	// one. It is nil if entries is short enough for a linear search.
+	// index is an open-addressing hash table whose elements are positions in
+	// entries, plus one. It is nil if entries is short enough for a linear
+	// search.
 	index       []int32
 	meta        *Table
 	numericKeys int32 // how many keys in entries are numbers
@@ -28,7 +29,8 @@ type tableEntry struct {
 	hash       uint32
 }
 
-// maxLinear is the largest number of entries that are searched without an index.
+// maxLinearEntries is the largest number of entries that are searched without
+// an index.
 const maxLinearEntries = 8
 
 // NewTable returns an empty table with capacity for the given number of array
@@ -85,8 +87,8 @@ func (t *Table) find(key Value, hash uint32) int {
 	return -1
 }
 
-// arrayIndex returns the position in an array of the given length that key
-// refers to.
+// arrayIndex returns the zero-based array position that key refers to. It
+// returns false if key is not an index into an array of the given length.
 func arrayIndex(key Value, length int) (int, bool) {
 	i := int(key.float())
 	return i - 1, key.isNumber() && float64(i) == key.float() && uint(i-1) < uint(length)
@@ -145,7 +147,7 @@ func (t *Thread) Next(table *Table, key Value) (next, value Value) {
 // SetField sets the value of a string key, without metamethods.
 func (s *State) SetField(t *Table, name string, v Value) { s.Set(t, s.String(name), v) }
 
-// Append sets the element that follows the last one.
+// Append stores v after the last array element of t.
 func (s *State) Append(t *Table, v Value) { s.Set(t, Int(len(t.array)+1), v) }
 
 // Set sets the value of key, without metamethods. The key must not be nil or
@@ -208,7 +210,7 @@ func (s *State) setItems(t *Table, first int, values []Value) {
 	}
 }
 
-// trim removes trailing nils from the array.
+// trimArray removes trailing nils from the array.
 func (t *Table) trimArray() {
 	n := len(t.array)
 	for n > 0 && t.array[n-1].IsNil() {
@@ -217,7 +219,8 @@ func (t *Table) trimArray() {
 	t.array = t.array[:n]
 }
 
-// take removes a numeric key from entries altogether and returns its value.
+// removeKey removes a numeric key from t.entries, without leaving the key
+// behind for traversals, and returns its value.
 func (t *Table) removeKey(key Value) Value {
 	i := t.find(key, hashOf(key))
 	if i < 0 {
@@ -229,8 +232,9 @@ func (t *Table) removeKey(key Value) Value {
 	return v
 }
 
-// absorb moves the keys that continue the array from entries into the array. It
-// counts the memory last, because an abort must leave the table consistent.
+// moveToArray moves the consecutive integer keys that follow the array from
+// t.entries into the array. It counts the memory last, because an abort must
+// leave the table consistent.
 func (s *State) moveToArray(t *Table) {
 	capacity := cap(t.array)
 	for key := Int(len(t.array) + 1); !t.Get(key).IsNil(); key = Int(len(t.array) + 1) {
@@ -241,8 +245,9 @@ func (s *State) moveToArray(t *Table) {
 	}
 }
 
-// growArray makes room for one more element. An array that is mostly nil, such
-// as a queue that is consumed from the front, moves to entries instead.
+// growArray makes room for one more array element. If the array is mostly nil,
+// as in a queue that is consumed from the front, its elements move to t.entries
+// instead.
 func (s *State) growArray(t *Table) {
 	used := 0
 	for _, v := range t.array {

@@ -22,7 +22,7 @@ var numberTag byte
 // Kind is the type of a Value.
 type Kind uint8
 
-// The kinds of values. The two Boolean values are separate kinds.
+// These are the kinds of Lua values. The two Boolean values are separate kinds.
 const (
 	KindNil Kind = iota
 	KindFalse
@@ -74,8 +74,8 @@ func (v Value) Truthy() bool { return v.p != nil || v.n == uint64(KindTrue) }
 func (v Value) isNumber() bool { return v.p == unsafe.Pointer(&numberTag) }
 func (v Value) float() float64 { return math.Float64frombits(v.n) }
 
-// object returns the object of v if v has kind k, and nil otherwise. All
-// conversions from p go through this check.
+// object returns the object pointer of v if v has kind k, and nil otherwise.
+// All conversions from v.p use this check.
 func (v Value) object(k Kind) unsafe.Pointer {
 	if v.n != uint64(k) || v.isNumber() {
 		return nil
@@ -105,8 +105,8 @@ func (f *function) value() Value    { return Value{unsafe.Pointer(f), uint64(Kin
 func (t *Thread) value() Value      { return Value{unsafe.Pointer(t), uint64(KindThread)} }
 func (c *upvalueCell) value() Value { return Value{unsafe.Pointer(c), uint64(kindCell)} }
 
-// Text returns a string, or a number formatted as Lua does. It returns false
-// for any other value.
+// AsString returns v if it is a string, or formats v as Lua does if it is a
+// number. It returns false for any other value.
 func (v Value) AsString() (string, bool) {
 	if s := v.str(); s != nil {
 		return s.text, true
@@ -117,8 +117,8 @@ func (v Value) AsString() (string, bool) {
 	return "", false
 }
 
-// Float returns a number, or a string parsed as a number. It returns false for
-// any other value.
+// Float returns v if it is a number, or parses v if it is a numeric string. It
+// returns false for any other value.
 func (v Value) Float() (float64, bool) {
 	if v.isNumber() {
 		return v.float(), true
@@ -129,7 +129,7 @@ func (v Value) Float() (float64, bool) {
 	return 0, false
 }
 
-// rawEqual compares two values without metamethods.
+// rawEqual reports whether a and b are equal, ignoring metamethods.
 func rawEqual(a, b Value) bool {
 	if a.isNumber() {
 		return b.isNumber() && a.float() == b.float()
@@ -141,7 +141,7 @@ func rawEqual(a, b Value) bool {
 	return x != nil && y != nil && x.text == y.text
 }
 
-// str is a Lua string. Strings are not interned.
+// A luaString is a Lua string. Strings are not interned.
 type luaString struct {
 	text string
 	size int    // the bytes that text keeps alive
@@ -161,7 +161,7 @@ func (s *luaString) cachedHash() uint32 {
 	return s.hash
 }
 
-// shortStr stores a short string in a single allocation.
+// A shortLuaString stores a short string and its bytes in a single allocation.
 type shortLuaString struct {
 	luaString
 	bytes [16]byte
@@ -202,18 +202,19 @@ func (s *State) allocBytes(n int) []byte {
 	return make([]byte, n)
 }
 
-// ownString turns b into a Lua string. b must already be counted, and its first
-// len(b) bytes must not change afterwards.
+// adoptString turns b into a Lua string without copying it. The memory of b
+// must already be counted, and its first len(b) bytes must not change
+// afterwards.
 func adoptString(b []byte) Value { return (&luaString{text: unsafeString(b), size: cap(b)}).value() }
 
-// view returns b as a string without copying it.
+// unsafeString returns b as a string without copying it.
 func unsafeString(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
 
-// Native is a function written in Go. It reads its arguments from t, pushes its
-// results and returns their number.
+// A Native is a Lua function written in Go. It reads its arguments from t,
+// pushes its results and returns their number.
 type Native func(t *Thread) int
 
-// function is a Lua closure or a Native.
+// A function is a Lua closure or a Native.
 type function struct {
 	proto    *funcProto // nil for a Native
 	native   Native
@@ -222,7 +223,7 @@ type function struct {
 	mark     uint32
 }
 
-// cell holds a local variable that a closure has captured.
+// An upvalueCell holds a local variable that a closure has captured.
 type upvalueCell struct {
 	v    Value
 	mark uint32
@@ -239,7 +240,7 @@ func (s *State) Function(f Native, keep ...Value) Value {
 	return fn.value()
 }
 
-// Userdata is an object of the host.
+// A Userdata is a Lua object that wraps a value of the host.
 type Userdata struct {
 	Data any
 	Meta *Table
@@ -248,7 +249,8 @@ type Userdata struct {
 	mark uint32
 }
 
-// NewUserdata returns an object for data, which keeps size bytes alive.
+// NewUserdata returns a userdata object that wraps data. size is the number of
+// bytes that data keeps alive.
 func (s *State) NewUserdata(data any, meta *Table, size int) *Userdata {
 	s.alloc(userdataSize + size)
 	return &Userdata{Data: data, Meta: meta, Size: size}

@@ -68,7 +68,8 @@ func runGenerated(t *testing.T, source string) string {
 	return result
 }
 
-// The comparison with LuaJIT is worthless if programs stop early.
+// TestGeneratedProgramsMostlyRunToTheEnd verifies that most generated programs
+// finish. The comparison with LuaJIT is worthless if they stop early.
 func TestGeneratedProgramsMostlyRunToTheEnd(t *testing.T) {
 	const programs = 100
 	finished := 0
@@ -149,8 +150,9 @@ func TestLanguageEdgeCases(t *testing.T) {
 	}
 }
 
-// Tables move keys between two parts, so this compares one with a model whose
-// keys are all strings.
+// TestTableMatchesModel compares a table with a model whose keys are all
+// strings. This checks the movement of keys between a table's array and its
+// hash entries.
 func TestTableMatchesModel(t *testing.T) {
 	const source = `math.randomseed(1)
 		for round = 1, 60 do
@@ -209,7 +211,8 @@ func TestLimitsCannotBeCaught(t *testing.T) {
 	}
 }
 
-// Garbage does not count against the budget, however much of it there is.
+// TestGarbageIsNotCharged verifies that unreachable objects do not count
+// against the budget, however many there are.
 func TestGarbageIsNotCharged(t *testing.T) {
 	for _, source := range []string{
 		`for i = 1, 1000 do local s = ("x"):rep(1e5) end`,
@@ -231,8 +234,9 @@ func heapInUse() int {
 	return int(stats.HeapAlloc)
 }
 
-// The reservation must cover what Go's heap really holds, for every kind of
-// object, and must be released with the objects.
+// TestReservationCoversHeap verifies that the reservation covers the Go heap
+// that is really in use, for every kind of object, and that it is released with
+// the objects.
 func TestReservationCoversHeap(t *testing.T) {
 	for _, object := range []string{
 		`i`, `{}`, `{i, i, i}`, `{a = i, [i] = i}`, `tostring(i)`, `("x"):rep(100)`, `("x"):rep(2000):sub(1, 20)`,
@@ -265,7 +269,7 @@ func TestGoPanicBecomesError(t *testing.T) {
 	}
 }
 
-// No source text may cause an internal error.
+// FuzzLoad verifies that no source code causes an internal error.
 func FuzzLoad(f *testing.F) {
 	f.Add(prelude + "return o .. 1, o < o, ('%5.2f'):format(2)")
 	f.Add(`for i = 1, 3 do local x = {i, [[a]], "\x41\u{48}"} goto b ::b:: end return ("a=1"):gsub("(%w)=%b()", "%1")`)

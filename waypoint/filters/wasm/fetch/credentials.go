@@ -13,8 +13,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/name"
 )
 
-// pullSecret is the keychain of an image pull secret. It ignores credential
-// helpers, because a secret must not make the proxy run a program.
+// A secretKeychain is the keychain of an image pull secret. It ignores
+// credential helpers, because a secret must not make the proxy run a program.
 type secretKeychain struct{ file configfile.ConfigFile }
 
 func newKeychain(secret string) (authn.Keychain, error) {

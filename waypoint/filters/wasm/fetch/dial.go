@@ -12,7 +12,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/netguard"
 )
 
-// forbiddenError is an address that is not dialled.
+// A forbiddenError reports that modules must not be fetched from an address.
 type forbiddenError struct {
 	address netip.Addr
 	reason  string
@@ -22,7 +22,9 @@ func (e *forbiddenError) Error() string {
 	return fmt.Sprintf("fetching modules from %s is not allowed: %s", e.address, e.reason)
 }
 
-// admit refuses what is forbidden. It sees an address after names have been resolved, just before the connection is made.
+// checkAddress returns a *forbiddenError if address is a link-local or cloud
+// metadata address, or is in f.Blocked. As the dialer's Control function, it
+// runs after name resolution and just before connecting.
 func (f *Fetcher) checkAddress(_, address string, _ syscall.RawConn) error {
 	to, err := netip.ParseAddrPort(address)
 	if err != nil {
@@ -39,11 +41,13 @@ func (f *Fetcher) checkAddress(_, address string, _ syscall.RawConn) error {
 	return nil
 }
 
-// dialTimeout is short enough that a pod with an unreachable registry becomes
-// ready within the 30 seconds of the startup probe in istiod's template.
+// dialTimeout limits each connection attempt. It is short enough that a pod
+// with an unreachable registry becomes ready within the 30 seconds of the
+// startup probe in istiod's template.
 const dialTimeout = 10 * time.Second
 
-// transport is for the server of a module, and for those that it sends on to.
+// newTransport returns the HTTP transport for fetching a module from host and
+// from any servers that host redirects to.
 func (f *Fetcher) newTransport(host string) *http.Transport {
 	d := &net.Dialer{Timeout: dialTimeout, Control: f.checkAddress}
 	return &http.Transport{
@@ -51,6 +55,6 @@ func (f *Fetcher) newTransport(host string) *http.Transport {
 		ForceAttemptHTTP2: true,
 		TLSClientConfig: &tls.Config{
 			InsecureSkipVerify: f.isInsecure(host),
-		}, //nolint:gosec // only for hosts that the operator has named
+		}, // only for hosts that the operator has listed
 	}
 }

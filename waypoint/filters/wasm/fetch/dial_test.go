@@ -11,7 +11,8 @@ import (
 	"time"
 )
 
-// Nothing is dialled here: the addresses are only shown to the guard.
+// TestForbiddenAddresses verifies which addresses checkAddress rejects. It does
+// not dial any of them.
 func TestForbiddenAddresses(t *testing.T) {
 	for address, want := range map[string]bool{
 		"169.254.169.254:80": true, "[::ffff:169.254.169.254]:80": true, "[fe80::1]:80": true,
@@ -27,7 +28,9 @@ func TestForbiddenAddresses(t *testing.T) {
 	}
 }
 
-// A forbidden address is not dialled, whoever names it, and nobody is asked a second time.
+// TestForbiddenAddressIsNeverDialed verifies that a forbidden address is not
+// dialed, whether it is configured or the target of a redirect, and that the
+// download is not retried.
 func TestForbiddenAddressIsNeverDialed(t *testing.T) {
 	blocked := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		t.Errorf("%s has arrived", r.URL)
@@ -35,7 +38,7 @@ func TestForbiddenAddressIsNeverDialed(t *testing.T) {
 	defer blocked.Close()
 	var redirects atomic.Int64
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path != "/v2/" { // a registry is asked for that first
+		if r.URL.Path != "/v2/" { // the registry client's first request
 			redirects.Add(1)
 			http.Redirect(w, r, blocked.URL+"/secret", http.StatusFound)
 		}

@@ -1,10 +1,14 @@
-// Package fetch gets the modules of Wasm plugins, as Istio's agent does for an Envoy.
+// Package fetch downloads the modules of Wasm plugins, as Istio's agent does
+// for Envoy.
 //
-// From http and https it takes the file, which may be packed with gzip or tar; from oci the image, in each of the three forms in which plugins are published. A
-// server that fails is asked five times. Link-local addresses, and others under which clouds give credentials to whoever asks, are never dialled, whoever names them:
-// the configuration, a redirect or a registry.
+// An http or https URL refers to a file, which may be packed with gzip or tar.
+// An oci URL refers to an image in any of the three formats in which plugins
+// are published. A download that fails with a transient error is attempted up
+// to five times.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// Link-local addresses and other cloud metadata addresses, which hand out
+// credentials without authentication, are never dialed. This applies whether
+// the address is from the configuration, a redirect or a registry.
 package fetch
 
 import (
@@ -28,41 +32,54 @@ import (
 // uncompressed. It matches Istio's agent.
 const MaxBytes = 256 << 20
 
-// Tries are how often a server is asked that fails, first after half a second and then after twice as long each time.
+// MaxAttempts is the number of times that a download is attempted if it fails
+// with a transient error. By default, the first retry follows after half a
+// second, and the delay doubles for each further retry.
 const MaxAttempts = 5
 
-// Source is where a module comes from.
+// A Source describes where to download a module from.
 type Source struct {
-	// URL has the scheme http, https or oci.
+	// URL is the location of the module. Its scheme is http, https or oci.
 	URL string
-	// SHA256 is what the module has to be, in hexadecimal: the file's for http and https, that of the manifest for oci. Empty: whatever comes.
+	// SHA256 is the expected checksum in hexadecimal. It is the checksum of the
+	// unpacked module for http and https, and the manifest digest for oci. If
+	// it is empty, the checksum is not verified.
 	SHA256 string
-	// PullSecret is a Docker configuration in JSON, with the credentials of registries. Empty: what DOCKER_CONFIG has, if that is set.
+	// PullSecret is a Docker configuration in JSON that holds registry
+	// credentials. If it is empty, the default Docker configuration is used,
+	// such as the one in DOCKER_CONFIG.
 	PullSecret string
-	// Timeout is for each try; 0: 30 seconds, Istio's default.
+	// Timeout limits each attempt. If it is 0, Istio's default of 30 seconds
+	// applies.
 	Timeout time.Duration
 	// MaxBytes lowers the Fetcher's size limit for this module, unless it is 0.
 	MaxBytes int64
 }
 
-// Fetcher fetches modules. It may be used from any goroutine.
+// A Fetcher downloads modules. It is safe for concurrent use.
 type Fetcher struct {
-	// Insecure are hosts whose certificates are not checked, and registries that are asked over plain HTTP; "*": all (Istio's WASM_INSECURE_REGISTRIES).
+	// InsecureHosts lists the hosts whose certificates are not verified and
+	// whose registries may be accessed over plain HTTP (Istio's
+	// WASM_INSECURE_REGISTRIES). The entry "*" matches all hosts.
 	InsecureHosts []string
-	// Pause is before the second try; 0: half a second.
+	// RetryDelay is the delay before the second attempt. If it is 0, half a
+	// second is used.
 	RetryDelay time.Duration
 	// Blocked lists address ranges that are never dialed, in addition to cloud
 	// metadata addresses (Istio's BLOCKED_CIDRS_IN_WASM_FETCH).
 	Blocked []netip.Prefix
-	// MaxBytes is the size limit of a module (ISTIO_WASM_MAX_BINARY_SIZE_BYTES).
-	// If it is 0, the constant MaxBytes applies.
+	// MaxBytes is the size limit of a module
+	// (ISTIO_WASM_MAX_BINARY_SIZE_BYTES). If it is 0, the constant MaxBytes
+	// applies.
 	MaxBytes int64
 
-	// barred is forbidden too. Tests have a server there, so that they need not aim at a real metadata service.
+	// testBlockedAddr is treated like a cloud metadata address. Tests run a
+	// server there, so that they never need to dial a real metadata service.
 	testBlockedAddr netip.AddrPort
 }
 
-// Module downloads a module. Its errors contain no credentials and no queries.
+// FetchModule downloads the module that s describes. Its errors contain no
+// credentials and no URL queries.
 func (f *Fetcher) FetchModule(ctx context.Context, s Source) ([]byte, error) {
 	limit := cmp.Or(f.MaxBytes, MaxBytes)
 	s.MaxBytes = min(limit, cmp.Or(s.MaxBytes, limit))
@@ -111,7 +128,8 @@ func (f *Fetcher) download(ctx context.Context, s Source) ([]byte, error) {
 	}
 }
 
-// laterError may be another one when the server is asked again.
+// A retryableError wraps a transient error, after which the download is
+// attempted again.
 type retryableError struct{ error }
 
 func (e *retryableError) Unwrap() error { return e.error }
@@ -120,7 +138,7 @@ func (f *Fetcher) isInsecure(host string) bool {
 	return slices.Contains(f.InsecureHosts, "*") || slices.Contains(f.InsecureHosts, host)
 }
 
-// file gets a module by HTTP.
+// fetchFile downloads a module over HTTP, unpacks it and verifies its checksum.
 func (f *Fetcher) fetchFile(ctx context.Context, client *http.Client, u *url.URL, s Source) ([]byte, error) {
 	q, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
 	if err != nil {
@@ -157,7 +175,8 @@ func verifyChecksum(got, want string) error {
 	return nil
 }
 
-// failed classifies a network error, and marks it for a retry if that may help.
+// classifyNetworkError wraps a network error in a *retryableError if a retry
+// may help.
 func classifyNetworkError(err error) error {
 	if forbidden, ok := errors.AsType[*forbiddenError](err); ok {
 		return forbidden
@@ -165,7 +184,8 @@ func classifyNetworkError(err error) error {
 	if _, ok := errors.AsType[*TooLargeError](err); ok {
 		return err
 	}
-	// A firewall that drops packets must not keep a new pod unready for minutes.
+	// A firewall that drops packets must not keep a new pod unready for
+	// minutes.
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" && op.Timeout() {
 		return err
 	}

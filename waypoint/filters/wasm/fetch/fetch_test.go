@@ -53,7 +53,8 @@ func fetchModule(s Source) ([]byte, error) {
 	return (&Fetcher{RetryDelay: time.Millisecond}).FetchModule(context.Background(), s)
 }
 
-// Modules come as files, packed or not; a server that fails for a moment is asked again.
+// TestFetchOverHTTP verifies that plain and packed module files are downloaded,
+// and that transient server errors are retried.
 func TestFetchOverHTTP(t *testing.T) {
 	requests := 0
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -102,7 +103,8 @@ func TestFetchOverHTTP(t *testing.T) {
 	}
 }
 
-// Plugins are published as images in three forms, and in registries that ask for a password.
+// TestFetchFromRegistry verifies that all three plugin image formats can be
+// pulled, including from a registry that requires a password.
 func TestFetchFromRegistry(t *testing.T) {
 	const user, password = "reader", "open"
 	testRegistry := registry.New(registry.Logger(log.New(io.Discard, "", 0)))
@@ -159,14 +161,17 @@ func TestFetchFromRegistry(t *testing.T) {
 	}
 }
 
-// endless gives zeros, packed.
+// zeroReader yields an endless stream of zero bytes.
 type zeroReader struct{}
 
 func (zeroReader) Read(p []byte) (int, error) { clear(p); return len(p), nil }
 
-// What is longer than a module may be is not read to its end.
+// TestOversizedModuleIsRejected verifies that a file that unpacks to more than
+// the size limit is not read to its end.
 func TestOversizedModuleIsRejected(t *testing.T) {
-	var mebibyte bytes.Buffer // a file of gzip may have many members: to pack all of it would take longer than a fetch may
+	// A gzip file may have many members, so one member is repeated. Compressing
+	// all the data would exceed the fetch timeout.
+	var mebibyte bytes.Buffer
 	z := gzip.NewWriter(&mebibyte)
 	_, _ = io.CopyN(z, zeroReader{}, 1<<20)
 	_ = z.Close()
@@ -180,7 +185,8 @@ func TestOversizedModuleIsRejected(t *testing.T) {
 	}
 }
 
-// Whatever a server sends, it is unpacked or refused.
+// FuzzUnpack verifies that any downloaded bytes are either unpacked or
+// rejected, without a panic.
 func FuzzUnpack(f *testing.F) {
 	f.Add(emptyModule)
 	f.Add([]byte{0x1f, 0x8b, 8})
@@ -191,7 +197,9 @@ func FuzzUnpack(f *testing.F) {
 	})
 }
 
-// A layer that is longer than a module may be is not asked for. One that becomes so when it is unpacked is not read to its end.
+// TestOversizedLayerIsRejected verifies that a layer larger than the size limit
+// is not requested, and that a layer that exceeds the limit when unpacked is
+// not read to its end.
 func TestOversizedLayerIsRejected(t *testing.T) {
 	const long = 300 << 20
 	digest := "sha256:" + strings.Repeat("a", 64)
@@ -220,7 +228,7 @@ func TestOversizedLayerIsRejected(t *testing.T) {
 		w := tar.NewWriter(z)
 		_ = w.WriteHeader(&tar.Header{Name: "plugin.wasm", Size: long, Mode: 0o644})
 		_, err := io.CopyN(w, zeroReader{}, long)
-		_ = out.CloseWithError(err) // the reader has left by then
+		_ = out.CloseWithError(err) // the reader has stopped by then
 	}()
 	_, err := extractFromLayer(in, MaxBytes)
 	if _ = in.Close(); !errors.As(err, new(*TooLargeError)) {

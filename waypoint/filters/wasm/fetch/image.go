@@ -15,10 +15,11 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 )
 
-// moduleLayer is the type of the layer that holds an OCI artefact's module, unpacked.
+// moduleLayerType is the media type of the OCI artifact layer that holds an
+// uncompressed module.
 const moduleLayerType = types.MediaType("application/vnd.module.wasm.content.layer.v1+wasm")
 
-// image gets a module out of a registry.
+// fetchImage pulls an image from a registry and returns the module in it.
 func (f *Fetcher) fetchImage(ctx context.Context, client *http.Client, u *url.URL, s Source) ([]byte, error) {
 	var options []name.Option
 	if f.isInsecure(u.Host) {
@@ -51,7 +52,9 @@ func (f *Fetcher) fetchImage(ctx context.Context, client *http.Client, u *url.UR
 	return module, nil
 }
 
-// refused tells what the registry says from what another try may mend.
+// classifyRegistryError wraps an error from pulling an image in a
+// *retryableError if a retry may help. A registry response with a status below
+// 500 is final.
 func classifyRegistryError(err error) error {
 	var respErr *transport.Error
 	switch {
@@ -67,7 +70,8 @@ func classifyRegistryError(err error) error {
 
 var errNotPluginImage = errors.New("image is not a Wasm plugin image")
 
-// moduleOf finds the module in an image: the layer of an artefact, or a file in the last layer.
+// extractModule returns the module in an image. The module is either the Wasm
+// layer of an OCI artifact or the file plugin.wasm in the last layer.
 func extractModule(img v1.Image, limit int64) ([]byte, error) {
 	layers, err := img.Layers()
 	if err != nil {

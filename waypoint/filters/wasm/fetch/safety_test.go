@@ -16,7 +16,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 )
 
-// A registry cannot replace the layer of an image that is pinned by its digest.
+// TestLayerDigestIsVerified verifies that a registry cannot replace the layer
+// of an image that is pinned by its digest.
 func TestLayerDigestIsVerified(t *testing.T) {
 	for mediaType, layer := range map[types.MediaType][]byte{
 		types.OCILayer: tarGzip(t, "plugin.wasm"), moduleLayerType: emptyModule,
@@ -27,7 +28,9 @@ func TestLayerDigestIsVerified(t *testing.T) {
 		for _, tampered := range []bool{false, true} {
 			blob := bytes.Clone(layer)
 			if tampered {
-				blob[7]++ // In gzip, this is the modification time, so the layer stays valid.
+				// In gzip, this is the modification time, so the layer stays
+				// valid.
+				blob[7]++
 			}
 			server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				w.Header().Set("Content-Type", string(types.OCIManifestSchema1))

@@ -10,9 +10,10 @@ import (
 	"path"
 )
 
-// unpack returns the module in a file: as it is, or out of gzip and tar, of which the first file counts.
+// unpack returns the module in the file b, which may be packed with gzip or
+// tar. Only the first file of a tar archive is used.
 func unpack(b []byte, limit int64) ([]byte, error) {
-	for range 3 { // tar in gzip, and one more
+	for range 3 { // tar in gzip, plus one more level
 		switch {
 		case bytes.HasPrefix(b, []byte{0x1f, 0x8b}):
 			r, err := gzip.NewReader(bytes.NewReader(b))
@@ -38,10 +39,12 @@ func unpack(b []byte, limit int64) ([]byte, error) {
 	return b, nil
 }
 
-// tarOverhead allows for the headers and the other small files in a layer.
+// tarOverhead is the allowance, in bytes, for the tar headers and the other
+// small files in a layer.
 const tarOverhead = 1 << 20
 
-// pluginIn returns plugin.wasm out of a layer, which is a tar packed with gzip.
+// extractFromLayer returns the file plugin.wasm from an image layer, which is a
+// gzipped tar archive.
 func extractFromLayer(layer io.Reader, limit int64) ([]byte, error) {
 	z, err := gzip.NewReader(layer)
 	if err != nil {

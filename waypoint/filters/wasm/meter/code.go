@@ -7,7 +7,8 @@ import (
 	"slices"
 )
 
-// rewrite adds the checks to the code section, and rest to its end.
+// rewriteCode returns the code section with a fuel check added to each function
+// and loop, and with the refuel function appended.
 func (m *module) rewriteCode(r *reader) ([]byte, error) {
 	n := r.readU32()
 	if r.err == nil && uint64(n) != uint64(len(m.funcTypes)) {
@@ -38,7 +39,8 @@ func (m *module) rewriteCode(r *reader) ([]byte, error) {
 	}
 	getSlices := slices.Concat([]byte{opGlobalGet}, slicesLeft)
 	rest := slices.Concat(
-		// Memory that grows by nothing: wazero leaves the machine code for that, and there Go can stop the goroutine.
+		// Growing the memory by zero pages makes wazero leave the machine code,
+		// which lets Go preempt the goroutine.
 		[]byte{0, opConst, 0, opMemoryGrow, 0, opDrop, opConst}, encodeSignedLEB128(RoundsPerSlice), set,
 		getSlices, []byte{opConst, 1, opSub, opGlobalSet}, slicesLeft,
 		getSlices, []byte{opConst, 0, opLeSigned, opIf, blockTypeEmpty, opUnreachable, opEnd, opEnd},
@@ -46,11 +48,12 @@ func (m *module) rewriteCode(r *reader) ([]byte, error) {
 	return append(binary.AppendUvarint(out, uint64(len(rest))), rest...), nil
 }
 
-// function is one whose body is rewritten.
+// A funcRewriter instruments the body of one function.
 type funcRewriter struct {
 	*module
 	fuelCheck, getFuel, setFuel []byte
-	// length is the index of a local of our own for how much memory an instruction fills.
+	// scratchLocal is the index of an added local variable. It holds the length
+	// operand of a bulk memory instruction, or the result of table.grow.
 	scratchLocal uint32
 	out          []byte
 }
@@ -71,12 +74,12 @@ func (f *funcRewriter) rewrite(body []byte, index uint32) ([]byte, error) {
 	code := r.b
 	f.out = append(make([]byte, 0, len(code)+len(code)/2+len(f.fuelCheck)), f.fuelCheck...)
 	// The second added local holds the stack size including this frame. Storing
-	// it before each call saves restoring the global at every way out.
+	// it before each call avoids restoring the global at every function exit.
 	stack := binary.AppendUvarint(nil, uint64(f.fuelGlobal())+2)
 	frame := binary.AppendUvarint(nil, uint64(f.scratchLocal)+1)
 	beforeCall := slices.Concat([]byte{opLocalGet}, frame, []byte{opGlobalSet}, stack)
 	calls := false
-	from := 0 // what stands before has been copied
+	from := 0 // code[:from] has been copied
 	for len(r.b) > 0 {
 		at := len(code) - len(r.b)
 		switch op := r.readByte(); op {
@@ -121,15 +124,16 @@ func (f *funcRewriter) rewrite(body []byte, index uint32) ([]byte, error) {
 	return slices.Concat(appendToVector(declared, []byte{2, typeI32}), prologue, f.out), nil
 }
 
-// trapIf returns code that pops a condition and, if it is true, sets Slices to
-// the reason and traps.
+// trapIf returns code that pops a condition and, if the condition is true, sets
+// [SlicesGlobal] to reason and traps.
 func (f *funcRewriter) trapIf(reason int8) []byte {
 	code := []byte{opIf, blockTypeEmpty, opConst, byte(reason & 0x7f), opGlobalSet}
 	return append(binary.AppendUvarint(code, uint64(f.fuelGlobal())+1), opUnreachable, opEnd)
 }
 
-// checkGrowth traps if the preceding table.grow failed on a limit that Meter has
-// added. A plugin that ignored the failure would behave differently on Envoy.
+// emitGrowthCheck emits code that traps if the preceding table.grow failed on a
+// limit that [Instrument] has added. A plugin that ignored the failure would
+// behave differently on Envoy.
 func (f *funcRewriter) emitGrowthCheck(table uint32) {
 	if uint64(table) >= uint64(len(f.tableClamped)) || !f.tableClamped[table] {
 		return
@@ -142,7 +146,9 @@ func (f *funcRewriter) emitGrowthCheck(table uint32) {
 	)...)
 }
 
-// charge takes as many rounds as an instruction fills memory, 64 bytes each. The length is on top of the stack, and stays there.
+// emitBulkCharge emits code that charges one round of fuel for every 64 bytes
+// that the next instruction writes. The length is on top of the operand stack,
+// and stays there.
 func (f *funcRewriter) emitBulkCharge() {
 	length := binary.AppendUvarint(nil, uint64(f.scratchLocal))
 	f.out = append(f.out, slices.Concat(
@@ -151,11 +157,14 @@ func (f *funcRewriter) emitBulkCharge() {
 	)...)
 }
 
-// many passes the operands of an instruction of the group 0xfc, and tells whether it fills memory or a table.
+// skipBulkOperands skips the immediate operands of the instruction sub in the
+// 0xfc group. It reports whether the instruction writes a range of memory or of
+// a table.
 func (f *funcRewriter) skipBulkOperands(r *reader, sub uint32) bool {
 	switch {
-	case sub <= 7: // numbers become integers
-	case sub == 8, sub == 10, sub == 12, sub == 14: // memory.init, memory.copy, table.init, table.copy
+	case sub <= 7: // saturating float-to-integer conversions
+	case sub == 8, sub == 10, sub == 12, sub == 14:
+		// memory.init, memory.copy, table.init, table.copy.
 		r.skipLEB128(5)
 		r.skipLEB128(5)
 	case sub <= 17:
@@ -166,7 +175,8 @@ func (f *funcRewriter) skipBulkOperands(r *reader, sub uint32) bool {
 	return sub == 8 || sub >= 10 && sub <= 12 || sub == 14 || sub == 17
 }
 
-// operands passes those of an instruction.
+// skipOperands skips the immediate operands of the instruction op. It fails r
+// if the instruction is not supported.
 func skipOperands(r *reader, op byte) {
 	switch {
 	case op == 0x02, op == 0x04, op == 0x0c, op == 0x0d, op == 0x10, op >= 0x20 && op <= 0x26, op == 0x3f, op == 0x40,
@@ -200,7 +210,7 @@ func skipOperands(r *reader, op byte) {
 	}
 }
 
-// address passes an alignment and an offset.
+// skipMemArg skips the alignment and the offset of a memory instruction.
 func skipMemArg(r *reader) {
 	if r.readU32() >= 0x40 {
 		r.fail(errors.New("multiple memories are not supported"))
@@ -208,7 +218,8 @@ func skipMemArg(r *reader) {
 	r.skipLEB128(5)
 }
 
-// vector passes the operands of an instruction for vectors of 128 bits.
+// skipVectorOperands skips the immediate operands of the 128-bit vector
+// instruction sub.
 func skipVectorOperands(r *reader, sub uint32) {
 	switch {
 	case sub <= 11, sub == 92, sub == 93:

@@ -1,11 +1,16 @@
-// Package meter makes the code of a WebAssembly module end.
+// Package meter instruments a WebAssembly module so that its code cannot run
+// forever.
 //
-// Go cannot interrupt machine code: a plugin with an endless loop would keep its processor for ever, and hold up every goroutine at the next garbage collection.
-// wazero's own remedy leaves the machine code at each round of each loop, which makes loops seven times slower. So a module is rewritten before it is
-// compiled: each round of a loop, and each call of a function, takes one off a counter. When that is used up, the code lets Go run for a moment, and stops
-// if it has done so as often as the global [Slices] says.
+// Go cannot interrupt machine code. A plugin with an infinite loop would occupy
+// its CPU forever, and would block every goroutine at the next garbage
+// collection. wazero's own remedy leaves the machine code on each iteration of
+// each loop, which makes loops seven times slower.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// Instead, a module is rewritten before it is compiled. Each loop iteration and
+// each function call is one round, and decrements a fuel counter. When the fuel
+// runs out, the code briefly returns to Go and starts a new slice of
+// [RoundsPerSlice] rounds. It traps when it has used as many slices as the
+// global [SlicesGlobal] allows.
 package meter
 
 import (
@@ -16,18 +21,23 @@ import (
 	"slices"
 )
 
-// Slices is the name of the global that Meter exports, an i32: how many slices of [Rounds] the module may still run. The host sets it before each call.
+// SlicesGlobal is the name of an i32 global that [Instrument] exports. It holds
+// the number of slices of [RoundsPerSlice] rounds that the module may still
+// run. The host sets it before each call.
 const SlicesGlobal = "gowaypoint.slices"
 
-// Stack is the name of the other global that Meter exports, an i32. It is an
-// estimate of the size of the call stack. The host resets it before each call.
+// StackGlobal is the name of an i32 global that [Instrument] exports. It holds
+// an estimate of the size of the call stack. The host resets it before each
+// call.
 const StackGlobal = "gowaypoint.stack"
 
-// StartupSlices is the initial value of [Slices], about a minute of CPU time.
-// It leaves room for plugins that compile thousands of rules when they start.
+// StartupSlices is the initial value of [SlicesGlobal], about a minute of CPU
+// time. It is enough for plugins that compile thousands of rules when they
+// start.
 const StartupSlices = 120_000
 
-// Values of [Slices] after a module has trapped on a limit other than CPU time.
+// These are the values of [SlicesGlobal] after a module has trapped on a limit
+// other than CPU time.
 const (
 	StackExceeded = -1
 	TableExceeded = -2
@@ -37,15 +47,19 @@ const (
 	// maxStack limits the estimated call stack, which wazero would let grow to
 	// 100 MB. Envoy's V8 allows 1 MB, but the estimate errs on the high side.
 	maxStack = 4 << 20
-	// maxTableGrowth is how many elements a module can add to each table.
-	// Compilers emit fixed tables, and dynamic linking adds a few entries.
+	// maxTableGrowth is the number of elements that a module can add to each
+	// table. Compilers emit fixed tables, and dynamic linking adds only a few
+	// entries.
 	maxTableGrowth = 1 << 16
 )
 
-// Rounds are those of a slice. They take a fraction of a millisecond, which is how long others may wait for the processor.
+// RoundsPerSlice is the number of loop iterations and function calls in one
+// slice. A slice takes a fraction of a millisecond, which is the longest that
+// other goroutines may wait for the CPU.
 const RoundsPerSlice = 100_000
 
-// Sections of a module, in the order in which they stand; custom ones may stand anywhere.
+// These are the IDs of a module's sections. Sections appear in the order of
+// their IDs, except that custom sections may appear anywhere.
 const (
 	sectionCustom    = 0
 	sectionType      = 1
@@ -56,10 +70,10 @@ const (
 	sectionGlobal    = 6
 	sectionExport    = 7
 	sectionCode      = 10
-	sectionDataCount = 12 // stands before code
+	sectionDataCount = 12 // precedes the code section
 )
 
-// Instructions that are written here.
+// These are the opcodes and type codes that the instrumentation emits.
 const (
 	opUnreachable     = 0x00
 	opLoop            = 0x03
@@ -84,28 +98,36 @@ const (
 	blockTypeEmpty    = 0x40
 )
 
-// module is what the rewriting knows of one.
+// A module holds the information about a Wasm module that is needed to
+// instrument it.
 type module struct {
-	paramCounts []uint32 // of each type
-	funcTypes   []uint32 // the type of each function of its own
-	// Imported functions and globals come first in the numbering.
+	paramCounts []uint32 // parameter count of each type
+	funcTypes   []uint32 // type index of each defined function
+	// Imported functions and globals precede the module's own in the index
+	// space.
 	importedFuncs, importedGlobals uint32
 	ownGlobals                     uint32
 	hasMemory                      bool
-	// clamped reports for each table whether Meter has lowered its maximum.
+	// tableClamped records for each table whether its maximum size has been
+	// lowered.
 	tableClamped []bool
 }
 
-// fuel is the index of the counter; the global behind it is Slices.
+// fuelGlobal returns the index of the fuel counter. The next two globals are
+// SlicesGlobal and StackGlobal.
 func (m *module) fuelGlobal() uint32 { return m.importedGlobals + m.ownGlobals }
 
-// rest is the index of the function that is called when the counter is used up.
+// refuelFunc returns the index of the added function that is called when the
+// fuel runs out.
 func (m *module) refuelFunc() uint32 {
 	return m.importedFuncs + uint32(len(m.funcTypes))
-} //nolint:gosec // a module has fewer
+} // the function count fits in 32 bits
 
-// Meter returns the module with counters. Custom sections, such as the names for debuggers, are left out. It takes time in proportion to the module's length. An
-// error names what is not known: threads, exceptions and tail calls are not.
+// Instrument returns a copy of the module wasm with the fuel, stack and table
+// limits added. Custom sections, such as debug names, are omitted. It runs in
+// time proportional to the module's length. It returns an error that names the
+// feature if the module uses threads, exceptions or tail calls, which are not
+// supported.
 func Instrument(wasm []byte) ([]byte, error) {
 	if !bytes.HasPrefix(wasm, []byte("\x00asm")) {
 		return nil, errors.New("not a WebAssembly module")
@@ -152,18 +174,20 @@ func Instrument(wasm []byte) ([]byte, error) {
 	return out, nil
 }
 
-// place is where a section stands.
+// sectionOrder returns a sort key for the position at which the section id must
+// appear in a module.
 func sectionOrder(id byte) int {
 	switch {
 	case id == sectionDataCount:
 		return 2*sectionCode - 1
 	case id > sectionDataCount:
-		return 1000 + int(id) // refused by section
+		return 1000 + int(id) // rejected by rewriteSection
 	}
 	return 2 * int(id)
 }
 
-// section returns a section as it is in the metered module.
+// rewriteSection returns the body of the section id as it appears in the
+// instrumented module.
 func (m *module) rewriteSection(id byte, body []byte) ([]byte, error) {
 	r := &reader{b: body}
 	if id > sectionDataCount {
@@ -181,7 +205,8 @@ func (m *module) rewriteSection(id byte, body []byte) ([]byte, error) {
 		for n := r.readU32(); n > 0 && r.err == nil; n-- {
 			m.funcTypes = append(m.funcTypes, r.readU32())
 		}
-		out = appendToVector(body, binary.AppendUvarint(nil, uint64(len(m.paramCounts)-1))) // the type of rest
+		// The type of the refuel function.
+		out = appendToVector(body, binary.AppendUvarint(nil, uint64(len(m.paramCounts)-1)))
 	case sectionTable:
 		out = m.clampTables(r)
 	case sectionMemory:
@@ -207,14 +232,16 @@ func (m *module) rewriteSection(id byte, body []byte) ([]byte, error) {
 	return out, r.err
 }
 
-// grown is a vector with one more entry.
+// appendToVector returns the encoded Wasm vector with entry appended and its
+// count incremented.
 func appendToVector(vector, entry []byte) []byte {
 	r := &reader{b: vector}
 	n := r.readU32()
 	return slices.Concat(binary.AppendUvarint(nil, uint64(n)+1), r.b, entry)
 }
 
-// addGlobals adds the counter, Slices and Stack. r stands at the beginning of the section.
+// addGlobals returns the global section body with the fuel counter,
+// SlicesGlobal and StackGlobal appended. r must be at the start of the section.
 func (m *module) addGlobals(body []byte, r *reader) []byte {
 	if len(r.b) > 0 {
 		m.ownGlobals = r.readU32()
@@ -226,8 +253,8 @@ func (m *module) addGlobals(body []byte, r *reader) []byte {
 	return body
 }
 
-// clampTables gives every table a maximum size, because wazero's memory limit
-// does not cover tables.
+// clampTables returns the table section with a maximum size for every table,
+// because wazero's memory limit does not cover tables.
 func (m *module) clampTables(r *reader) []byte {
 	n := r.readU32()
 	out := binary.AppendUvarint(nil, uint64(n))
@@ -252,7 +279,7 @@ func (m *module) readTypes(r *reader) {
 		r.readBytes(r.readU32())
 		m.paramCounts = append(m.paramCounts, params)
 	}
-	m.paramCounts = append(m.paramCounts, 0) // that of rest
+	m.paramCounts = append(m.paramCounts, 0) // the type of the refuel function
 }
 
 func (m *module) readImports(r *reader) {
@@ -278,10 +305,11 @@ func (m *module) readImports(r *reader) {
 	}
 }
 
-// signed writes a positive number in signed LEB128.
+// encodeSignedLEB128 returns the non-negative number v in signed LEB128
+// encoding.
 func encodeSignedLEB128(v uint32) (out []byte) {
 	for v >= 0x40 {
-		out = append(out, byte(v&0x7f|0x80)) //nolint:gosec // seven bits
+		out = append(out, byte(v&0x7f|0x80)) // seven bits
 		v >>= 7
 	}
 	return append(out, byte(v))

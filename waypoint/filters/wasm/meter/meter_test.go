@@ -13,7 +13,8 @@ import (
 	"github.com/tetratelabs/wazero/api"
 )
 
-// program is a module with a memory and the function f(i32) i32, which has two locals beside its parameter.
+// buildModule returns a module with a memory and one function, f(i32) i32,
+// whose body is code. The function has two locals in addition to its parameter.
 func buildModule(code ...byte) []byte {
 	section := func(id byte, body ...byte) []byte {
 		return slices.Concat([]byte{id}, binary.AppendUvarint(nil, uint64(len(body))), body)
@@ -28,7 +29,8 @@ func buildModule(code ...byte) []byte {
 	)
 }
 
-// run calls f(x) with so many slices.
+// runModule calls f(x) in the module wasm, with a limit of the given number of
+// slices.
 func runModule(t testing.TB, wasm []byte, x, slices uint64) (uint64, error) {
 	t.Helper()
 	ctx := context.Background()
@@ -57,7 +59,9 @@ func mustInstrument(t testing.TB, wasm []byte) []byte {
 	return out
 }
 
-// A module does what it did, and ends when it has used up its slices: in a loop, in functions that call themselves, and with instructions that fill memory.
+// TestInstrumentedCodeStopsAtLimit verifies that an instrumented module
+// computes the same result, and traps when it has used up its slices in a loop,
+// in recursion or in bulk memory instructions.
 func TestInstrumentedCodeStopsAtLimit(t *testing.T) {
 	sum := buildModule(opLoop, blockTypeEmpty, // b += a; a -= 1; while a > 0
 		0x20, 1, 0x20, 0, 0x6a, 0x21, 1, 0x20, 0, 0x41, 1, 0x6b, 0x22, 0, 0x0d, 0, opEnd, 0x20, 1)
@@ -74,15 +78,17 @@ func TestInstrumentedCodeStopsAtLimit(t *testing.T) {
 		t.Errorf("long enough: %v", err)
 	}
 	for name, code := range map[string][]byte{
-		"an endless loop":         {opLoop, blockTypeEmpty, 0x0c, 0, opEnd, opUnreachable},
-		"a function calls itself": {0x20, 0, 0x10, 0, opDrop, 0x20, 0, 0x10, 0}, // twice, so the stack is not what ends it
-		// memory.fill of 64 KiB in an endless loop: that costs as much as a thousand rounds
+		"an endless loop": {opLoop, blockTypeEmpty, 0x0c, 0, opEnd, opUnreachable},
+		// Twice, so that fuel runs out first.
+		"a function calls itself": {0x20, 0, 0x10, 0, opDrop, 0x20, 0, 0x10, 0},
+		// An infinite loop of memory.fill of 64 KiB. Each fill costs as much as
+		// a thousand rounds.
 		"memory is filled": {
 			opLoop, blockTypeEmpty, 0x41, 0, 0x41, 0, 0x41, 0x80, 0x80, 0x04, 0xfc, 11, 0, 0x0c, 0,
 			opEnd, opUnreachable,
 		},
 	} {
-		if name == "a function calls itself" { // only 20 deep
+		if name == "a function calls itself" { // limit the recursion depth
 			code = slices.Concat([]byte{
 				0x20, 0, opIf, blockTypeEmpty, 0x20, 0, 0x41, 1, 0x6b, 0x10, 0, opDrop, 0x20, 0, 0x41, 1, 0x6b, 0x10, 0,
 				opDrop, opEnd, 0x20, 0,
@@ -99,7 +105,8 @@ func TestInstrumentedCodeStopsAtLimit(t *testing.T) {
 	}
 }
 
-// What is no module, or has what the counting does not know, is refused with the reason.
+// TestUnsupportedModulesAreRejected verifies that invalid modules and
+// unsupported instructions are rejected with a reason.
 func TestUnsupportedModulesAreRejected(t *testing.T) {
 	for want, wasm := range map[string][]byte{
 		"not a WebAssembly":            []byte("<html>not found"),
@@ -115,7 +122,8 @@ func TestUnsupportedModulesAreRejected(t *testing.T) {
 	}
 }
 
-// scribe writes code that any module may have: each piece leaves one number on the stack.
+// A codeGenerator generates random valid Wasm code. Each generated expression
+// leaves one number on the stack.
 type codeGenerator struct {
 	*rand.Rand
 	depth int
@@ -136,12 +144,12 @@ func (s *codeGenerator) randomExpr() []byte {
 	case 3:
 		return slices.Concat(s.randomExpr(), []byte{opIf, typeI32}, s.randomExpr(), []byte{0x05},
 			s.randomExpr(), []byte{opEnd})
-	case 4: // a byte of memory
+	case 4: // loads a byte from memory
 		return slices.Concat(s.randomExpr(), []byte{0x41, 63, 0x71, 0x2d, 0, 0})
 	case 5: // fills memory
 		return slices.Concat([]byte{0x41, 0}, s.randomExpr(), s.randomExpr(),
 			[]byte{0x41, 63, 0x71, 0xfc, 11, 0}, s.randomExpr())
-	case 6: // a loop of a few rounds, whose counter nobody else changes
+	case 6: // a short loop with a private counter
 		return slices.Concat([]byte{0x41, byte(s.IntN(5) + 1), 0x21, 2, opLoop, blockTypeEmpty}, s.loopFreeExpr(),
 			[]byte{0x21, 1, 0x20, 2, 0x41, 1, 0x6b, 0x22, 2, 0x0d, 0, opEnd}, s.randomExpr())
 	case 7:
@@ -151,12 +159,13 @@ func (s *codeGenerator) randomExpr() []byte {
 	}
 }
 
-// plain is a number without loops.
+// loopFreeExpr returns an expression that contains no loops.
 func (s *codeGenerator) loopFreeExpr() []byte {
 	return []byte{0x20, 0, 0x20, 1, 0x6a, 0x41, byte(s.IntN(64)), 0x73}
 }
 
-// Whatever a module computes, it computes the same with the counters.
+// TestInstrumentationPreservesResults verifies that random modules compute the
+// same results with and without instrumentation.
 func TestInstrumentationPreservesResults(t *testing.T) {
 	for seed := range uint64(150) {
 		s := &codeGenerator{Rand: rand.New(rand.NewPCG(seed, 1))}
@@ -171,7 +180,8 @@ func TestInstrumentationPreservesResults(t *testing.T) {
 	}
 }
 
-// Any bytes are refused, or come out as a module that can be compiled if they could be before.
+// FuzzMeter verifies that Instrument either rejects its input or returns a
+// module that compiles if the input did.
 func FuzzMeter(f *testing.F) {
 	f.Add(buildModule(0x20, 0))
 	f.Add(buildModule(opLoop, blockTypeEmpty, 0x0c, 0, opEnd, opUnreachable))

@@ -2,7 +2,8 @@ package meter
 
 import "errors"
 
-// reader reads the parts of a module from the front of its bytes. After a mistake it reads zeros, and err says what was wrong.
+// A reader decodes the binary format of a module from the front of b. After an
+// error, all reads return zero values and err holds the first error.
 type reader struct {
 	b   []byte
 	err error
@@ -27,7 +28,7 @@ func (r *reader) readByte() byte {
 	return c
 }
 
-// u32 reads a number in LEB128, of 32 bits at most.
+// readU32 reads an unsigned LEB128 number of at most 32 bits.
 func (r *reader) readU32() uint32 {
 	var v uint64
 	for shift := 0; shift < 35; shift += 7 {
@@ -44,7 +45,8 @@ func (r *reader) readU32() uint32 {
 	return 0
 }
 
-// skip passes a number in LEB128 of so many bytes at most, signed or not.
+// skipLEB128 skips a signed or unsigned LEB128 number of at most maxBytes
+// bytes.
 func (r *reader) skipLEB128(maxBytes int) {
 	for range maxBytes {
 		if r.readByte() < 0x80 {
@@ -64,10 +66,10 @@ func (r *reader) readBytes(n uint32) []byte {
 	return out
 }
 
-// sized reads bytes that their length stands before.
+// readSized reads a length-prefixed sequence of bytes.
 func (r *reader) readSized() []byte { return r.readBytes(r.readU32()) }
 
-// limits reads the initial and the maximum size of a memory or a table.
+// readLimits reads the initial and the maximum size of a memory or a table.
 func (r *reader) readLimits() (initial, limit uint64) {
 	flags := r.readByte()
 	initial, limit = uint64(r.readU32()), 1<<32-1

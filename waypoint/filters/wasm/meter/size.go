@@ -2,25 +2,26 @@ package meter
 
 import "errors"
 
-// Size holds the properties of a module that determine how much memory it needs.
-// All values are in bytes.
+// Size holds the properties of a module that determine how much memory it
+// needs. All values are in bytes.
 type Size struct {
 	// Code is the size of the code section.
 	Code int64
 	// Memory is the initial size of an instance's linear memory.
 	Memory int64
-	// Tables is the largest size that an instance's tables can reach after Meter.
+	// Tables is the largest size that an instance's tables can reach after
+	// [Instrument].
 	Tables int64
 }
 
-// Measure returns the Size of a module without copying or compiling it.
+// Measure returns the [Size] of a module without copying or compiling it.
 func Measure(wasm []byte) (Size, error) {
 	const header, pageSize, elementSize = 8, 64 << 10, 8
 	if len(wasm) < header || string(wasm[:4]) != "\x00asm" {
 		return Size{}, errors.New("not a WebAssembly module")
 	}
 	var size Size
-	for r := (&reader{b: wasm[header:]}); len(r.b) > 0; { // Meter reports malformed sections.
+	for r := (&reader{b: wasm[header:]}); len(r.b) > 0; { // Instrument reports malformed sections
 		id, section := r.readByte(), &reader{b: r.readSized()}
 		switch id {
 		case sectionCode:
@@ -28,12 +29,13 @@ func Measure(wasm []byte) (Size, error) {
 		case sectionMemory:
 			section.readU32()
 			initial, _ := section.readLimits()
-			size.Memory = int64(initial) * pageSize //nolint:gosec // It has 32 bits.
+			size.Memory = int64(initial) * pageSize // at most 32 bits
 		case sectionTable:
 			for n := section.readU32(); n > 0 && section.err == nil; n-- {
 				section.readByte()
 				initial, limit := section.readLimits()
-				size.Tables += int64(min(limit, initial+maxTableGrowth)) * elementSize //nolint:gosec // It has 32 bits.
+				// At most 32 bits.
+				size.Tables += int64(min(limit, initial+maxTableGrowth)) * elementSize
 			}
 		}
 	}

@@ -1,5 +1,6 @@
-// Command bench-authz measures the policy library beside a real Envoy, cedar-go and OPA, and writes the report; see package
-// authzbench. With -check it fails if a target is missed.
+// Command bench-authz compares the policy library with a real Envoy, cedar-go
+// and OPA, and writes the report; see package authzbench. With -check, it fails
+// if a target is missed.
 package main
 
 import (
@@ -23,7 +24,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/envoy"
 )
 
-// options are the flags.
+// options holds the command-line flags.
 type options struct {
 	check            bool
 	outFile          string
@@ -53,7 +54,8 @@ func main() {
 	}
 }
 
-// bounded runs until the time is up, or somebody interrupts it.
+// runWithTimeout calls run with a context that is canceled when o.timeout
+// expires or the process is interrupted.
 func runWithTimeout(o *options) error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
@@ -63,8 +65,9 @@ func runWithTimeout(o *options) error {
 	return run(ctx, o)
 }
 
-// libraryBenchmarks are those of packages authz and authz/rbac that are shown: what a decision and a push cost. The others there
-// are for whoever works on the index.
+// libraryBenchmarks selects the benchmarks of packages authz and authz/rbac
+// that the report shows, which measure the cost of a decision and of a
+// configuration push. The other benchmarks are for development of the index.
 const libraryBenchmarks = "^(BenchmarkDecide|BenchmarkPrincipalRegex|BenchmarkCompile)$/^([^n].*)$"
 
 func run(ctx context.Context, o *options) error {
@@ -115,7 +118,7 @@ func writeReport(o *options, r *authzbench.Report) error {
 		return err
 	}
 	if err := os.WriteFile(o.outFile, text.Bytes(),
-		0o644); err != nil { //nolint:gosec // a report that everybody may read
+		0o644); err != nil { // the report is public
 		return err
 	}
 	results, err := r.Check()
@@ -132,13 +135,14 @@ func writeReport(o *options, r *authzbench.Report) error {
 	return errors.Join(missed...)
 }
 
-// measureFolders builds the command and runs it with big folders.
+// measureSubcommands builds the waypoint binary and measures its authz
+// subcommands on large directories.
 func measureSubcommands(ctx context.Context, o *options, r *authzbench.Report, library string) error {
 	dir, err := os.MkdirTemp("", "bench-authz-")
 	if err != nil {
 		return err
 	}
-	defer func() { _ = os.RemoveAll(dir) }() // the system cleans its temporary directory
+	defer func() { _ = os.RemoveAll(dir) }() // best-effort cleanup
 	waypoint := filepath.Join(dir, "waypoint")
 	if _, err := goCommand(ctx, library, "build", "-o", waypoint, "./cmd/waypoint"); err != nil {
 		return err
@@ -152,7 +156,9 @@ func measureSubcommands(ctx context.Context, o *options, r *authzbench.Report, l
 	return nil
 }
 
-// measureEnvoy runs the rounds, one listener after the other in each, so that a disturbance falls on all of them.
+// measureEnvoy verifies Envoy's decisions and then measures its cost. Each
+// round visits every listener, so that noise on the machine affects all
+// listeners alike.
 func measureEnvoy(ctx context.Context, o *options, r *authzbench.Report) error {
 	e, err := authzbench.StartEnvoy(ctx, authzbench.PolicyCounts)
 	if err != nil {
@@ -179,18 +185,21 @@ func measureEnvoy(ctx context.Context, o *options, r *authzbench.Report) error {
 	return e.Stop()
 }
 
-// moduleDir finds the sources of a module.
+// moduleDir returns the source directory of the module with the given path.
 func moduleDir(ctx context.Context, path string) (string, error) {
 	out, err := goCommand(ctx, ".", "list", "-m", "-f", "{{.Dir}}", path)
 	return strings.TrimSpace(string(out)), err
 }
 
-// goCommand runs go, and shows what it prints on standard error.
+// goCommand runs the go command in dir and returns its standard output.
+// Standard error is passed through, and the output of go test is also copied to
+// it.
 func goCommand(ctx context.Context, dir string, args ...string) ([]byte, error) {
 	var out bytes.Buffer
-	cmd := exec.CommandContext(ctx, "go", args...) //nolint:gosec // our own arguments
+	cmd := exec.CommandContext(ctx, "go", args...) // trusted arguments
 	cmd.Dir, cmd.Stderr = dir, os.Stderr
-	// go test leaves the test that it has started behind when it is killed, with its output open.
+	// Kill the whole process group. If only go test is killed, the test binary
+	// keeps running and holds the output pipe open.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.WaitDelay = time.Second
@@ -210,12 +219,13 @@ func benchstat(ctx context.Context, dir string, results []byte) (string, error) 
 	if err != nil {
 		return "", err
 	}
-	defer func() { _ = os.Remove(file.Name()) }() // the system cleans its temporary directory
+	defer func() { _ = os.Remove(file.Name()) }() // best-effort cleanup
 	_, err = file.Write(results)
 	if err := errors.Join(err, file.Close()); err != nil {
 		return "", err
 	}
 	out, err := goCommand(ctx, dir, "tool", "benchstat", file.Name())
-	// The name of the temporary file is the head of its column, and says nothing.
+	// benchstat uses the name of the temporary file as a column heading. Blank
+	// it out, because it is meaningless.
 	return strings.ReplaceAll(string(out), file.Name(), strings.Repeat(" ", len(file.Name()))), err
 }

@@ -1,6 +1,8 @@
 //go:build basicauth
 
-// A plugin that is configured as the one of Istio's task for waypoints, github.com/istio-ecosystem/wasm-extensions/extensions/basic_auth, and does what the task needs of it.
+// This plugin accepts the same configuration as the plugin in Istio's task for
+// waypoints, github.com/istio-ecosystem/wasm-extensions/extensions/basic_auth.
+// It implements only the features that the task needs.
 package main
 
 import (
@@ -13,7 +15,7 @@ import (
 type rule struct {
 	Prefix      string
 	Methods     []string `json:"request_methods"`
-	Credentials []string // as they are sent, or with a colon as they are typed
+	Credentials []string // base64, or plain "user:password"
 }
 
 var rules []rule

@@ -22,7 +22,9 @@ func create(id, root uint32) {}
 //go:wasmexport proxy_on_vm_start
 func start(id, size uint32) uint32 { return 1 }
 
-// The host's functions that the plugins use, by the ABI 0.2.1 (github.com/proxy-wasm/spec), and what makes them fit for Go.
+// The following declarations import the host functions of the Proxy-Wasm ABI
+// 0.2.1 (github.com/proxy-wasm/spec) that the plugins use, and wrap them for
+// Go.
 
 //go:wasmimport env proxy_log
 func proxyLog(level uint32, text unsafe.Pointer, size uint32) uint32
@@ -102,7 +104,8 @@ func proxyGetShared(name unsafe.Pointer, nameSize uint32, value, valueSize, cas 
 
 func at(s string) unsafe.Pointer { return unsafe.Pointer(unsafe.StringData(s)) }
 
-// given are pieces of memory that the host has asked for, and has not yet told us of.
+// given holds the buffers that were allocated for the host and that the plugin
+// has not consumed yet, keyed by address.
 var given = map[uint32][]byte{}
 
 //go:wasmexport proxy_on_memory_allocate
@@ -113,7 +116,8 @@ func allocate(size uint32) unsafe.Pointer {
 	return p
 }
 
-// take returns what the host has given.
+// take returns the first size bytes of the buffer that the host filled at
+// address, and releases the buffer.
 func take(address, size uint32) string {
 	b := given[address]
 	delete(given, address)
@@ -145,7 +149,7 @@ func setBody(kind, size uint32, text string) {
 
 func logText(text string) { proxyLog(3, at(text), uint32(len(text))) }
 
-// pairs writes a list of pairs as the host reads it.
+// pairs encodes alternating names and values in the ABI's header map format.
 func pairs(list ...string) string {
 	out := binary.LittleEndian.AppendUint32(nil, uint32(len(list)/2))
 	for _, s := range list {

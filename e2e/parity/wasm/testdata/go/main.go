@@ -1,6 +1,7 @@
 //go:build !basicauth
 
-// The plugin of the tests in Go: what it does with a request is in the header x-do, as words with their arguments behind colons.
+// This is the Go test plugin. A request's x-do header selects the plugin's
+// action, in the form "action:argument".
 package main
 
 import (
@@ -18,8 +19,8 @@ const (
 )
 
 var (
-	todo  = map[uint32]string{} // of requests
-	calls = map[uint32]uint32{} // whose they are
+	todo  = map[uint32]string{} // x-do value by request ID
+	calls = map[uint32]uint32{} // request ID by call token
 )
 
 //go:wasmexport proxy_on_configure
@@ -72,7 +73,7 @@ func onRequest(id, count, end uint32) uint32 {
 			calls[token] = id
 			return pauses
 		}
-	case "check", "forget": // gRPC's health service, asked with one message: the name as field 1
+	case "check", "forget": // unary gRPC health check; field 1 is the name
 		m := "\n" + string(rune(len(rest))) + rest
 		var token uint32
 		if proxyGRPCCall(at("health"), 6, at(health), uint32(len(health)), at("Check"), 5, nil, 0, at(m),
@@ -82,7 +83,7 @@ func onRequest(id, count, end uint32) uint32 {
 			}
 			addHeader(requestHeaders, "x-forgotten", string(rune('0'+proxyGRPCCancel(token))))
 		}
-	case "watch", "once": // the same on a stream, until the first answer
+	case "watch", "once": // streaming check, until the first response
 		m := "\n" + string(rune(len(rest))) + rest
 		var token uint32
 		if proxyGRPCStream(at("health"), 6, at(health), uint32(len(health)), at("Watch"), 5, nil, 0,
