@@ -4,4 +4,4 @@ package cli
 
 // setStderrNonblocking does nothing on this platform. It is only needed on
 // Linux, where the proxy runs in pods.
-func neverWaitForStderr() {}
+func setStderrNonblocking() {}

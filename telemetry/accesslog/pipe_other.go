@@ -7,4 +7,4 @@ import "io"
 // growPipeBuffer does nothing on platforms other than Linux, where waypoints
 // run. See pipe_linux.go.
 
-func widen(io.Writer) {}
+func growPipeBuffer(io.Writer) {}

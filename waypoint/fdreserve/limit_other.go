@@ -3,4 +3,4 @@
 package fdreserve
 
 // openFileLimit returns 0, because the limit is unknown on this platform.
-func limit() uint64 { return 0 }
+func openFileLimit() uint64 { return 0 }

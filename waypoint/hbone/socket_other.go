@@ -9,7 +9,7 @@ import (
 )
 
 // ioState is empty on this platform, where net.TCPConn does all I/O.
-type transfer struct{}
+type ioState struct{}
 
 func (s *socket) init() {}
 

@@ -4,4 +4,4 @@ package memory
 
 // releaseBinaryPages does nothing on this platform, where the waypoint runs
 // only for testing. See binary_linux.go.
-func releaseBinary() error { return nil }
+func releaseBinaryPages() error { return nil }
