@@ -17,7 +17,11 @@ import (
 // TestRecordListsEarlierConnections verifies that the record lists each earlier
 // attempt that had a connection exactly once.
 func TestRecordListsEarlierConnections(t *testing.T) {
-	a := &attempt{env: &Env{LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil }}}
+	a := &attempt{
+		attemptState: attemptState{
+			env: &Env{LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil }},
+		},
+	}
 	a.recordEndpoint(&compiled.Endpoint{DisplayName: "first"})
 	a.rec.Link = &telemetry.Link{ID: 12}
 	a.recordEndpoint(&compiled.Endpoint{DisplayName: "unreachable"})
@@ -41,7 +45,7 @@ func TestDialSkippedAfterClientAbort(t *testing.T) {
 func TestHeadersAreFlushedImmediately(t *testing.T) {
 	for _, upgrade := range []string{"", "websocket"} {
 		up := &recordingStream{}
-		a := &attempt{route: &route.Route{}}
+		a := &attempt{attemptState: attemptState{route: &route.Route{}}}
 		a.lease.Stream, a.body.none, a.req.Upgrade = up, upgrade == "", upgrade
 		if f := a.sendRequest(); f != nil || up.String() != "(head)(flush)" || a.requestDuration() == 0 {
 			t.Errorf("upgrade %q: %s, %+v", upgrade, up.String(), f)

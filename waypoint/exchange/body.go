@@ -397,14 +397,14 @@ func (b *requestBody) stopPump() {
 		<-b.pumpDone
 		return
 	}
-	if c, ok := e.downstream.(http1Stream); ok && e.responseComplete {
+	if c, ok := e.downstream.(http1Stream); ok && e.phase == phaseComplete {
 		c.HangUp()
 	}
 	switch {
-	case !e.responseComplete && e.hasClientAborted():
+	case e.phase != phaseComplete && e.hasClientAborted():
 		// The pump has seen the disconnect and is about to send the same reset.
 		e.downstream.Reset(message.Cancel)
-	case !e.responseComplete:
+	case e.phase != phaseComplete:
 		e.downstream.Reset(message.InternalError)
 	case e.downstream.Version() == message.HTTP2:
 		e.downstream.Reset(message.NoError)

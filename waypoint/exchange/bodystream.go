@@ -241,12 +241,12 @@ func (e *exchange) SetBody(b []byte) {
 		e.body.recordReadError(e.body.replaceBody(b))
 		return
 	}
-	if e.head || statusForbidsBody(e.x.Response.Status) {
+	if e.isHEAD || statusForbidsBody(e.x.Response.Status) {
 		return
 	}
 	p := e.responseBody()
-	if e.answerEnds {
-		e.answerEnds, p.complete = false, true
+	if e.noResponseBody {
+		e.noResponseBody, p.complete = false, true
 	}
 	p.readErr = p.replaceBody(b)
 }

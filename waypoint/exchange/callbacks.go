@@ -33,7 +33,7 @@ func (e *exchange) ClearRoute() { e.route, e.routed, e.weightedCluster = nil, fa
 
 func (e *exchange) HasBody() bool {
 	if e.x.Response != nil {
-		return !e.answerEnds
+		return !e.noResponseBody
 	}
 	return !e.noBody
 }
@@ -102,14 +102,15 @@ var errRequestAborted = errors.New("client is no longer waiting for the response
 // responseBody returns the body filter chain of the response. It is allocated
 // on first use, because few responses need it.
 func (e *exchange) responseBody() *bodyFilterChain {
-	if e.answer == nil {
-		e.answer = &bodyFilterChain{}
+	if e.responseFilters == nil {
+		e.responseFilters = &bodyFilterChain{}
 	}
 	if e.cold != nil && e.cold.localReplyBody != "" { // a local reply's body is complete
-		e.answer.buffered, e.answer.complete = append(e.answer.buffered, e.cold.localReplyBody...), true
+		e.responseFilters.buffered, e.responseFilters.complete = append(e.responseFilters.buffered,
+			e.cold.localReplyBody...), true
 		e.cold.localReplyBody = ""
 	}
-	return e.answer
+	return e.responseFilters
 }
 
 // readResponseBody implements ReadBody while the filters are processing the

@@ -103,7 +103,7 @@ func TestConnectIgnoresXFF(t *testing.T) {
 }
 
 func newExchangeWithXFF(h *compiled.HTTPManager, peer, forwarded string) *exchange {
-	e := &exchange{http: h}
+	e := &exchange{requestState: requestState{http: h}}
 	e.env = &Env{}
 	e.x.Conn = &filter.Conn{Remote: netip.MustParseAddrPort(peer)}
 	e.rec.DownstreamRemote = e.x.Conn.Remote

@@ -52,10 +52,10 @@ func (e *exchange) diagnose() {
 	}
 	if t.status == 0 && t.cause == failures.Unknown {
 		switch {
-		case !e.responseComplete && e.headersSent:
+		case e.phase == phaseSendingResponse:
 			// The client canceled a response that had already started.
 			return
-		case !e.responseComplete:
+		case e.phase != phaseComplete:
 			t.cause = failures.NoAnswer
 		default:
 			if code, ok := r.GRPCStatus.Code(); ok && r.ResponseCode < http.StatusInternalServerError &&

@@ -22,7 +22,7 @@ func TestLocalReplyFailureDependsOnStatus(t *testing.T) {
 		{filter.Reply{Status: 200, GRPCStatus: telemetry.GRPC(14), Cause: failures.FaultInjected}, true},
 		{filter.Reply{Status: 200, GRPCStatus: telemetry.GRPC(0)}, false},
 	} {
-		e := &exchange{responseComplete: true}
+		e := &exchange{requestState: requestState{phase: phaseComplete}}
 		e.recordReplyFailure(&c.reply)
 		if e.hasFailed() != c.failed {
 			t.Errorf("%+v: failed is %v", c.reply, e.hasFailed())

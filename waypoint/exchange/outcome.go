@@ -294,7 +294,7 @@ func (e *exchange) waitForRetry(f *attemptFailure) bool {
 	s := &e.retry
 	switch {
 	case f.endReason == retriableResponse: // decided when the response arrived
-	case e.hasClientAborted() || e.headersSent || !e.body.canReplay():
+	case e.hasClientAborted() || e.phase >= phaseSendingResponse || !e.body.canReplay():
 		return false
 	case (f.notSent || f.staleConn && isIdempotent(e.req.Method) && !s.requestExcluded) && !s.resent:
 		s.resent = true
@@ -423,13 +423,15 @@ func (e *exchange) abortResponse(err error) {
 		// A client that requested "Connection: close" disconnects as soon as it
 		// has the last byte, possibly before the proxy has seen the end of the
 		// body. Such a response is complete.
-		e.responseComplete = e.sentFullContentLength()
+		if e.sentFullContentLength() {
+			e.phase = phaseComplete
+		}
 		return
 	}
 	switch reason := e.classifyStreamError(err).endReason; {
 	case reason == configChanged:
 		e.recordConfigChange()
-	case !reason.hasClass(classTimeout) && reason != downstreamAborted && e.answer.failedLocally(err):
+	case !reason.hasClass(classTimeout) && reason != downstreamAborted && e.responseFilters.failedLocally(err):
 		e.recordBodyFilterError(err)
 	default:
 		t := e.ensureCold()

@@ -12,9 +12,8 @@ var retainedFields = []string{
 	// These are the same for all requests.
 	".onReset", ".x.Callbacks", ".attempt.body.e", ".x.Request", ".x.Record", ".attempt.deadlines.generation",
 	// Each request sets these before it reads them.
-	".noBody", ".head", ".grpc", ".answerEnds", ".loadNoted", ".small", ".attempt.body.none",
-	".attempt.deadlines.start", ".attempt.deadlines.moved",
-	".x.Claimed", ".x.IgnorePathParameters", ".answer.none", ".attempt.body.bodyFilterChain.none",
+	".readBuffer", ".attempt.deadlines.start", ".attempt.deadlines.moved",
+	".responseFilters.none", ".attempt.body.bodyFilterChain.none",
 }
 
 // checkExchangeCleared fails the test if e still holds data of its last
@@ -31,7 +30,7 @@ func checkExchangeCleared(t *testing.T, e *exchange) {
 				visit(path+"."+v.Type().Field(i).Name, v.Field(i))
 			}
 		case v.Kind() == reflect.Slice && v.Len() == 0: // spare capacity is allowed
-		case (path == ".recheckState" || path == ".answer") && !v.IsNil():
+		case (path == ".recheckState" || path == ".responseFilters") && !v.IsNil():
 			visit(path, v.Elem())
 		case !v.IsZero():
 			t.Errorf("exchange%s is left of a request that is over", path)

@@ -25,7 +25,7 @@ func (e *exchange) recordRequest() {
 	r, conn := &e.rec, e.x.Conn
 	r.Start = e.start
 	r.Protocol = telemetry.Protocol(e.downstream.Version().String())
-	r.GRPC = e.grpc
+	r.GRPC = e.isGRPC
 	r.RequestHeaders = (*joinedHeaders)(&e.req)
 	conn.FillRecord(r)
 	r.FilterChain = e.chain.Name
@@ -60,7 +60,7 @@ func (e *exchange) recordResponseEnd(trailer *header.Fields) {
 		return
 	}
 	e.recordGRPCStatus(trailer)
-	if !e.loadNoted {
+	if !e.hasLoadReport {
 		e.lease.Host.RecordLoadReport(trailer)
 	}
 	e.rec.UpstreamHeaderBytesReceived += namesAndValuesSize(trailer)
@@ -94,10 +94,10 @@ func (e *exchange) finish() {
 	if e.body.detached != nil {
 		e.body.closeDetached()
 	}
-	if e.hasClientAborted() && !e.responseComplete {
+	if e.hasClientAborted() && e.phase != phaseComplete {
 		e.recordDownstreamReset()
 	}
-	if !e.forwarding && (r.ResponseCode != 0 || e.hasClientAborted()) && e.chain.ConfigErr == nil {
+	if !e.passedFilters && (r.ResponseCode != 0 || e.hasClientAborted()) && e.chain.ConfigErr == nil {
 		// A filter replied, or the client disconnected before the filters
 		// finished. Envoy has routed the request by then, so its records of
 		// denied requests include the route, cluster and service.
@@ -105,7 +105,7 @@ func (e *exchange) finish() {
 	}
 	duration := cmp.Or(e.responseDuration, time.Since(r.Start))
 	r.Duration = telemetry.Took(duration)
-	if e.headersSent {
+	if e.phase >= phaseSendingResponse {
 		r.Timing.DownstreamLastTx = telemetry.At(duration)
 	}
 	// The body is forwarded immediately, so it ends at the same time downstream
@@ -220,7 +220,7 @@ func namesAndValuesSize(f *header.Fields) uint64 {
 // hasFailed reports whether the request ended with an error that must be
 // diagnosed.
 func (e *exchange) hasFailed() bool {
-	return e.cold != nil && e.cold.status != 0 || !e.responseComplete ||
+	return e.cold != nil && e.cold.status != 0 || e.phase != phaseComplete ||
 		e.rec.ResponseCode >= http.StatusInternalServerError || e.rec.GRPCStatus > 1
 }
 

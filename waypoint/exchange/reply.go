@@ -18,7 +18,7 @@ import (
 // resets the stream instead.
 func (e *exchange) sendLocalReply(r filter.Reply) {
 	e.recordReply(&r)
-	if e.headersSent {
+	if e.phase >= phaseSendingResponse {
 		e.downstream.Reset(message.InternalError)
 		return
 	}
@@ -29,7 +29,7 @@ func (e *exchange) sendLocalReply(r filter.Reply) {
 		return
 	}
 	if !ok {
-		e.recordBodyFilterError(e.answer.readErr)
+		e.recordBodyFilterError(e.responseFilters.readErr)
 		e.downstream.Reset(message.InternalError)
 		return
 	}
@@ -60,7 +60,7 @@ func (e *exchange) buildLocalReply(r *filter.Reply) (h *message.Head, body strin
 	h.Status = r.Status
 	// As in Envoy, a route's header rules are applied last to the route's own
 	// reply, but before the headers of a filter's reply.
-	fromRoute := e.forwarding && e.route != nil && e.route.Forward == nil
+	fromRoute := e.passedFilters && e.route != nil && e.route.Forward == nil
 	if !fromRoute {
 		e.addRouteHeaders(h)
 	}
@@ -74,7 +74,7 @@ func (e *exchange) buildLocalReply(r *filter.Reply) (h *message.Head, body strin
 	if statusForbidsBody(r.Status) {
 		body = "" // even if a route or mapper sets a body
 	}
-	if e.grpc {
+	if e.isGRPC {
 		code, ok := r.GRPCStatus.Code()
 		if !ok {
 			code = message.GRPCStatusFromHTTP(r.Status)
@@ -94,11 +94,11 @@ func (e *exchange) buildLocalReply(r *filter.Reply) (h *message.Head, body strin
 		}
 	} else {
 		h.Fields.Del(header.ContentType) // a filter may have set it; there is no body
-		if r.Status >= 200 && !statusForbidsBody(r.Status) && !e.head {
+		if r.Status >= 200 && !statusForbidsBody(r.Status) && !e.isHEAD {
 			h.Fields.Set(header.ContentLength, "0")
 		}
 	}
-	if e.head {
+	if e.isHEAD {
 		body = ""
 	}
 	return h, body
@@ -110,7 +110,7 @@ func (e *exchange) applyLocalReplyConfig(h *message.Head, r *filter.Reply) strin
 	if e.http.LocalReplies == nil {
 		return r.Body
 	}
-	if !e.forwarding && e.isRoutable() {
+	if !e.passedFilters && e.isRoutable() {
 		e.recordDestination(e.matchRoute()) // a format may use the route and cluster
 	}
 	body := e.http.LocalReplies.Rewrite(h, r.Body, &e.rec)
@@ -135,7 +135,7 @@ func (e *exchange) writeLocalReply(h *message.Head, text []byte, trailers *heade
 	if n, err := e.downstream.Write(text); err == nil {
 		e.rec.BytesSent += uint64(n)
 		if e.downstream.CloseWrite(trailers) == nil {
-			e.responseComplete = true
+			e.phase = phaseComplete
 		}
 	}
 }
@@ -145,7 +145,7 @@ func (e *exchange) writeLocalReply(h *message.Head, text []byte, trailers *heade
 // first.
 func (e *exchange) addRouteHeaders(h *message.Head) {
 	r := e.route
-	if !e.forwarding {
+	if !e.passedFilters {
 		if !e.isRoutable() || e.http.Routes == nil || !e.http.Routes.ChangesResponses {
 			return
 		}
@@ -168,10 +168,10 @@ func (e *exchange) filterLocalReply(h *message.Head, body string) (text []byte, 
 	if body != "" {
 		e.ensureCold().localReplyBody = body
 	}
-	if !e.runResponseFilters(h, body == "") || e.answerEnds {
+	if !e.runResponseFilters(h, body == "") || e.noResponseBody {
 		return nil, nil, true
 	}
-	p := e.answer
+	p := e.responseFilters
 	if p == nil || e.ensureCold().localReplyBody != "" { // no filter has accessed the body
 		return []byte(body), nil, true
 	}

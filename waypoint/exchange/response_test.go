@@ -34,8 +34,8 @@ func TestDisconnectAfterLastByteIsComplete(t *testing.T) {
 			}
 			e.rec.BytesSent = c.sent
 			e.abortResponse(gone)
-			if e.responseComplete != c.whole {
-				t.Errorf("the answer counts as complete: %v, want %v", e.responseComplete, c.whole)
+			if (e.phase == phaseComplete) != c.whole {
+				t.Errorf("the answer counts as complete: %v, want %v", e.phase == phaseComplete, c.whole)
 			}
 		})
 	}
@@ -92,11 +92,15 @@ func TestLastByteTimeIsRecorded(t *testing.T) {
 			late   bool
 		}{{[]string{"whole"}, false}, {[]string{"first", "last"}, true}, {[]string{"first", "second", "last"}, true}} {
 			const each = 30 * time.Millisecond
-			e := &exchange{http: &compiled.HTTPManager{}, downstream: &slowClientStream{writeDelay: each}}
+			e := &exchange{
+				requestState: requestState{
+					http: &compiled.HTTPManager{}, downstream: &slowClientStream{writeDelay: each},
+				},
+			}
 			e.start = time.Now()
 			e.copyResponse(&chunkedResponseStream{chunks: c.chunks})
 			last, ok := e.rec.Timing.UpstreamLastRx.SinceStart().Get()
-			if !ok || (last >= each) != c.late || !e.responseComplete {
+			if !ok || (last >= each) != c.late || e.phase != phaseComplete {
 				t.Errorf("%q: the last byte came after %v (%v)", c.chunks, last, ok)
 			}
 		}
@@ -130,10 +134,10 @@ func (s *socketResponseStream) Read(p []byte) (int, error) {
 // a socket is a system call.
 func TestLargeSocketResponseUsesLargeReads(t *testing.T) {
 	const size = 1 << 20
-	e, up := &exchange{http: &compiled.HTTPManager{}, downstream: &slowClientStream{}},
+	e, up := &exchange{requestState: requestState{http: &compiled.HTTPManager{}, downstream: &slowClientStream{}}},
 		&socketResponseStream{remaining: size}
 	e.copyResponse(up)
-	if !e.responseComplete || e.rec.BytesSent != size || up.reads > size/maxFilterChunk+1 {
-		t.Errorf("%d bytes in %d reads; ended: %t", e.rec.BytesSent, up.reads, e.responseComplete)
+	if e.phase != phaseComplete || e.rec.BytesSent != size || up.reads > size/maxFilterChunk+1 {
+		t.Errorf("%d bytes in %d reads; ended: %t", e.rec.BytesSent, up.reads, e.phase == phaseComplete)
 	}
 }

@@ -96,6 +96,15 @@ func (x *Exchange) ResetLocals() {
 	x.locals, x.bodyLimit = x.locals[:0], 0
 }
 
+// Reset clears everything that a request has stored in x, and keeps the
+// allocated memory. It does not change Callbacks, Request or Record.
+func (x *Exchange) Reset() {
+	x.ResetLocals()
+	x.Metadata.Reset()
+	x.State.Reset()
+	x.Conn, x.Response, x.Claimed, x.IgnorePathParameters = nil, nil, netip.Addr{}, false
+}
+
 // SetLocal stores value for the filter owner until the request ends. A nil
 // value removes the entry. SetLocal may be called only from Request, Response
 // and Finish, because the request body is processed on another goroutine.
