@@ -1,4 +1,5 @@
-# What every fixture starts from. A fixture's manifests are added to these; one with the same kind and name replaces.
+# The base manifests of every fixture. A fixture's manifests are added to these, and replace any
+# that have the same kind and name.
 apiVersion: v1
 kind: Namespace
 metadata:
@@ -84,7 +85,7 @@ metadata:
 spec: {serviceAccountName: sleep}
 status: {podIP: 10.244.2.1}
 ---
-# One application, in two versions: v1 behind HBONE, v2 outside of the mesh.
+# One application in two versions: v1 is behind HBONE, and v2 is outside the mesh.
 apiVersion: v1
 kind: Service
 metadata: {name: echo}

@@ -1,4 +1,4 @@
-# What stood in the cluster whose istiod sent waypoint/config/testdata/{lds,cds,eds}.json.
+# The resources of the cluster whose istiod sent waypoint/config/testdata/{lds,cds,eds}.json.
 apiVersion: gateway.networking.k8s.io/v1
 kind: Gateway
 metadata:

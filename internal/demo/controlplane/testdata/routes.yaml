@@ -1,4 +1,4 @@
-# Two services, routes of every kind that is supported, policies of three actions.
+# Two Services, routes of every supported kind, and policies with three different actions.
 apiVersion: gateway.networking.k8s.io/v1
 kind: Gateway
 metadata: {name: waypoint, namespace: shop}
