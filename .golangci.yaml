@@ -1,4 +1,4 @@
-# Run by `make lint`, once for each module. Paths are those of this file's folder.
+# `make lint` runs this once for each module. Paths are relative to this file's directory.
 version: "2"
 run:
   allow-serial-runners: true # a second run on this machine waits rather than fails
@@ -44,8 +44,8 @@ linters:
           arguments: [disableStutteringCheck]
         - name: package-comments
     depguard:
-      # No package imports upward: cmd -> extend/program -> waypoint -> (authz, xdsclient, telemetry, extend).
-      # A file pattern ending in /** covers the folder itself and all below it.
+      # Imports go in one direction: cmd -> extend/program -> waypoint -> (authz, xdsclient, telemetry, extend).
+      # A file pattern ending in /** covers the directory and everything below it.
       rules:
         authz:
           files: ["${base-path}/authz/**"]
@@ -133,26 +133,28 @@ linters:
     rules:
       - linters: [errorlint]
         source: '[!=]= io\.EOF\b'
-        # io.Reader returns io.EOF itself. A message.ResetError may wrap the io.EOF of a lost connection, and errors.Is
-        # would take that for the proper end of a body: what was cut off would pass as complete.
+        # io.Reader returns io.EOF unwrapped. A message.ResetError may wrap the io.EOF of a lost connection,
+        # so errors.Is would treat a truncated body as complete.
       - linters: [staticcheck]
         text: 'SA1019: .*envoyproxy/go-control-plane/'
-        # A control plane may still send a deprecated field: not reading it would be ignoring it in silence.
+        # A control plane may still send a deprecated field, and it must not be ignored silently.
       - linters: [staticcheck]
         path: '(_test\.go$|^e2e/)'
         text: 'SA1019: .*golang\.org/x/net/http2\.'
-        # The other implementation to test waypoint/h2 against. net/http has no CONNECT on a connection of one's own.
+        # waypoint/h2 is tested against this implementation. net/http cannot send CONNECT on a
+        # caller's connection.
       - linters: [usestdlibvars]
         path: '^(authz|waypoint/(h1|h2|hbone)|internal/(cli/authzcmd|demo/node))/'
         text: 'http\.Method'
-        # What speaks in message.Head or authz.Request does without net/http and spells methods as the wire does.
+        # Code that uses message.Head or authz.Request does not import net/http, so it spells out
+        # methods.
       - linters: [gocritic]
         path: '_test\.go$'
         text: 'mapKey: suspicious whitespace'
-        # Tables of what is trimmed.
+        # Tables of trimmed items.
       - linters: [misspell]
         source: '//.*(normalize_path|Normalize|[nN]ormalization|SANITIZE|tunneling_config|Tunneling|ARTIFACTS)'
-        # A comment that names an identifier, an xDS value or a variable of the environment spells it as it is.
+        # Comments keep the original spelling of identifiers, xDS values and environment variables.
 formatters:
   enable:
     - gofmt

@@ -1,15 +1,16 @@
 #!/usr/bin/env bash
-# Says in a line each what is newer than what is built and tested here: name, ours, newest. Nothing is changed.
+# Prints one line for each outdated dependency: name, current version, newest version. It changes
+# nothing.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-# row NAME OURS NEWEST prints a line unless both are the same.
+# row NAME OURS NEWEST prints a line if the two versions differ.
 row() { [[ -z $3 || $2 == "$3" ]] || printf '%-70s %s  %s\n' "$1" "$2" "$3"; }
 
-# pinned FILE PATTERN prints what is between the parentheses of the pattern.
+# pinned FILE PATTERN prints the pattern's capture group.
 pinned() { sed -nE "s/$2/\1/p" "$1" | head -n 1; }
 
-# Go's releases are versions of a module too: v0.0.1-go1.27.5.linux-amd64.
+# Go releases are also module versions, such as v0.0.1-go1.27.5.linux-amd64.
 releases=$(go list -m -versions golang.org/toolchain 2>/dev/null || true)
 newest=$(tr ' ' '\n' <<<"$releases" | sed -nE 's/^v0\.0\.1-(go1\.[0-9]+\.[0-9]+)\.linux-amd64$/\1/p' | sort -V | tail -n 1)
 row "Go" "$(pinned Makefile '^export GOTOOLCHAIN := (.*)')" "$newest"

@@ -1,5 +1,6 @@
-// What builder/cmd requires with Istio 1.24.0, in place of e2e/go.mod: see doc.go.
-// client-go is its release: the version that Istio 1.24.0 itself requires is not served any more.
+// The requirements of builder/cmd with Istio 1.24.0. This file replaces e2e/go.mod; see doc.go.
+// client-go uses its tagged release, because the version that Istio 1.24.0 requires is no longer
+// available.
 module github.com/gowaypoint/gowaypoint/e2e
 
 go 1.26.0

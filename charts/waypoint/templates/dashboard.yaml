@@ -7,7 +7,7 @@ metadata:
   name: {{ printf "%s-dashboard-%s" $.Release.Name (base $path | trimSuffix ".json") | trunc 253 | quote }}
   namespace: {{ $.Values.dashboards.namespace | default $.Release.Namespace | quote }}
   labels:
-    # Grafana's sidecar looks for ConfigMaps by this label, and loads what is in them.
+    # Grafana's sidecar loads the dashboards in ConfigMaps that have this label.
     {{- toYaml $.Values.dashboards.labels | nindent 4 }}
     app.kubernetes.io/name: {{ $.Chart.Name }}
     app.kubernetes.io/instance: {{ $.Release.Name | quote }}

@@ -51,7 +51,7 @@ spec:
       terminationGracePeriodSeconds: {{ int .drain.terminationGracePeriodSeconds }}
       {{- with .seccompProfile }}
       securityContext:
-        # Here it holds for containers that are added, too.
+        # At the pod level, this also applies to added containers.
         seccompProfile:
           {{- toYaml . | nindent 10 }}
       {{- end }}

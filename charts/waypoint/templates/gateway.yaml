@@ -18,8 +18,8 @@ metadata:
   {{- end }}
 spec:
   gatewayClassName: istio-waypoint
-  # An address of type Hostname tells istiod that the Deployment is not its to make. (With none, or with an IP address, it would
-  # make one of the same name.)
+  # An address of type Hostname stops istiod from creating the Deployment. With no address or an IP
+  # address, istiod would create one with the same name.
   addresses:
     - type: Hostname
       value: {{ printf "%s.%s.svc.%s" .name .namespace $.Values.istio.clusterDomain | quote }}

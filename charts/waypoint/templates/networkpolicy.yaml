@@ -14,7 +14,7 @@ spec:
       gateway.networking.k8s.io/gateway-name: {{ .name | quote }}
   policyTypes: [Ingress]
   ingress:
-    # Tunnels come from everywhere in the mesh, and prove who they are. 15020 and 15090 are for Prometheus, 15021 for the kubelet.
+    # Tunnels can come from anywhere in the mesh and are authenticated. 15020 and 15090 are for Prometheus, and 15021 is for the kubelet.
     - ports:
         - {port: 15008, protocol: TCP}
         - {port: 15020, protocol: TCP}

@@ -24,7 +24,7 @@ spec:
   ports:
     - {name: status-port, port: 15021, protocol: TCP, appProtocol: tcp}
     - {name: mesh, port: 15008, protocol: TCP, appProtocol: hbone}
-  # By this label istiod knows which pods are the Gateway's.
+  # istiod uses this label to find the Gateway's pods.
   selector:
     gateway.networking.k8s.io/gateway-name: {{ .name | quote }}
 {{- end }}

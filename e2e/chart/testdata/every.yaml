@@ -1,4 +1,5 @@
-# Each value of the chart with something else than its default. TestAllValuesCanBeOverridden says when one is missing; the lab gives the result to a real API server.
+# Every chart value is set to something other than its default. TestAllValuesCanBeOverridden
+# reports missing values, and the lab applies the result to a real API server.
 waypoints:
   - name: scaled
     namespace: shop

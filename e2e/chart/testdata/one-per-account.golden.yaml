@@ -43,19 +43,19 @@ spec:
       serviceAccountName: "reviews-waypoint"
       terminationGracePeriodSeconds: 30
       securityContext:
-        # Here it holds for containers that are added, too.
+        # At the pod level, this also applies to added containers.
         seccompProfile:
           type: RuntimeDefault
       containers:
         - name: istio-proxy
           image: "gowaypoint/waypoint:0.1.0"
           imagePullPolicy: IfNotPresent
-          # 15008 is not declared: kube-proxy does not ask, and ztunnel finds it through the Service.
+          # Port 15008 is not declared. kube-proxy does not need it, and ztunnel finds it through the Service.
           ports:
             - {name: metrics, containerPort: 15020, protocol: TCP}
             - {name: status-port, containerPort: 15021, protocol: TCP}
             - {name: http-envoy-prom, containerPort: 15090, protocol: TCP}
-          # No command: the image's entry point is the agent.
+          # There is no command, because the image's entry point is the agent.
           args:
             - proxy
             - waypoint
@@ -137,8 +137,8 @@ spec:
             requests:
               cpu: 100m
               memory: 128Mi
-          # Ready as soon as istiod has sent its first configuration. Without istiod a waypoint waits, however long: a restart would not bring it, and Kubernetes would
-          # make it wait for minutes after several.
+          # The pod is ready once istiod has sent its first configuration. Without istiod it waits indefinitely,
+          # because a restart would not help, and Kubernetes delays repeated restarts by minutes.
           startupProbe:
             httpGet: {path: /healthz/ready, port: 15021, scheme: HTTP}
             initialDelaySeconds: 1
@@ -153,7 +153,7 @@ spec:
             timeoutSeconds: 1
             successThreshold: 1
             failureThreshold: 4
-          # No liveness probe: a waypoint without istiod goes on with what it has, and a restart would lose that.
+          # There is no liveness probe. Without istiod the waypoint keeps its configuration, which a restart would lose.
           securityContext:
             privileged: false
             runAsGroup: 1337
@@ -248,19 +248,19 @@ spec:
       serviceAccountName: "ratings-proxy"
       terminationGracePeriodSeconds: 30
       securityContext:
-        # Here it holds for containers that are added, too.
+        # At the pod level, this also applies to added containers.
         seccompProfile:
           type: RuntimeDefault
       containers:
         - name: istio-proxy
           image: "gowaypoint/waypoint:0.1.0"
           imagePullPolicy: IfNotPresent
-          # 15008 is not declared: kube-proxy does not ask, and ztunnel finds it through the Service.
+          # Port 15008 is not declared. kube-proxy does not need it, and ztunnel finds it through the Service.
           ports:
             - {name: metrics, containerPort: 15020, protocol: TCP}
             - {name: status-port, containerPort: 15021, protocol: TCP}
             - {name: http-envoy-prom, containerPort: 15090, protocol: TCP}
-          # No command: the image's entry point is the agent.
+          # There is no command, because the image's entry point is the agent.
           args:
             - proxy
             - waypoint
@@ -343,8 +343,8 @@ spec:
             requests:
               cpu: 100m
               memory: 128Mi
-          # Ready as soon as istiod has sent its first configuration. Without istiod a waypoint waits, however long: a restart would not bring it, and Kubernetes would
-          # make it wait for minutes after several.
+          # The pod is ready once istiod has sent its first configuration. Without istiod it waits indefinitely,
+          # because a restart would not help, and Kubernetes delays repeated restarts by minutes.
           startupProbe:
             httpGet: {path: /healthz/ready, port: 15021, scheme: HTTP}
             initialDelaySeconds: 1
@@ -359,7 +359,7 @@ spec:
             timeoutSeconds: 1
             successThreshold: 1
             failureThreshold: 4
-          # No liveness probe: a waypoint without istiod goes on with what it has, and a restart would lose that.
+          # There is no liveness probe. Without istiod the waypoint keeps its configuration, which a restart would lose.
           securityContext:
             privileged: false
             runAsGroup: 1337
@@ -429,8 +429,8 @@ metadata:
     gowaypoint.io/serves-service-account: reviews
 spec:
   gatewayClassName: istio-waypoint
-  # An address of type Hostname tells istiod that the Deployment is not its to make. (With none, or with an IP address, it would
-  # make one of the same name.)
+  # An address of type Hostname stops istiod from creating the Deployment. With no address or an IP
+  # address, istiod would create one with the same name.
   addresses:
     - type: Hostname
       value: "reviews-waypoint.bookinfo.svc.cluster.local"
@@ -459,8 +459,8 @@ metadata:
     gowaypoint.io/serves-service-account: ratings
 spec:
   gatewayClassName: istio-waypoint
-  # An address of type Hostname tells istiod that the Deployment is not its to make. (With none, or with an IP address, it would
-  # make one of the same name.)
+  # An address of type Hostname stops istiod from creating the Deployment. With no address or an IP
+  # address, istiod would create one with the same name.
   addresses:
     - type: Hostname
       value: "ratings-waypoint.bookinfo.svc.cluster.local"
@@ -494,7 +494,7 @@ spec:
   ports:
     - {name: status-port, port: 15021, protocol: TCP, appProtocol: tcp}
     - {name: mesh, port: 15008, protocol: TCP, appProtocol: hbone}
-  # By this label istiod knows which pods are the Gateway's.
+  # istiod uses this label to find the Gateway's pods.
   selector:
     gateway.networking.k8s.io/gateway-name: "reviews-waypoint"
 ---
@@ -523,7 +523,7 @@ spec:
   ports:
     - {name: status-port, port: 15021, protocol: TCP, appProtocol: tcp}
     - {name: mesh, port: 15008, protocol: TCP, appProtocol: hbone}
-  # By this label istiod knows which pods are the Gateway's.
+  # istiod uses this label to find the Gateway's pods.
   selector:
     gateway.networking.k8s.io/gateway-name: "ratings-waypoint"
 ---

@@ -43,7 +43,7 @@ spec:
       serviceAccountName: "mesh-waypoint"
       terminationGracePeriodSeconds: 30
       securityContext:
-        # Here it holds for containers that are added, too.
+        # At the pod level, this also applies to added containers.
         seccompProfile:
           type: RuntimeDefault
       imagePullSecrets:
@@ -67,12 +67,12 @@ spec:
         - name: istio-proxy
           image: "registry.example/mesh/waypoint:0.1.0@sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
           imagePullPolicy: IfNotPresent
-          # 15008 is not declared: kube-proxy does not ask, and ztunnel finds it through the Service.
+          # Port 15008 is not declared. kube-proxy does not need it, and ztunnel finds it through the Service.
           ports:
             - {name: metrics, containerPort: 15020, protocol: TCP}
             - {name: status-port, containerPort: 15021, protocol: TCP}
             - {name: http-envoy-prom, containerPort: 15090, protocol: TCP}
-          # No command: the image's entry point is the agent.
+          # There is no command, because the image's entry point is the agent.
           args:
             - proxy
             - waypoint
@@ -157,8 +157,8 @@ spec:
             requests:
               cpu: 100m
               memory: 128Mi
-          # Ready as soon as istiod has sent its first configuration. Without istiod a waypoint waits, however long: a restart would not bring it, and Kubernetes would
-          # make it wait for minutes after several.
+          # The pod is ready once istiod has sent its first configuration. Without istiod it waits indefinitely,
+          # because a restart would not help, and Kubernetes delays repeated restarts by minutes.
           startupProbe:
             httpGet: {path: /healthz/ready, port: 15021, scheme: HTTP}
             initialDelaySeconds: 1
@@ -173,7 +173,7 @@ spec:
             timeoutSeconds: 1
             successThreshold: 1
             failureThreshold: 4
-          # No liveness probe: a waypoint without istiod goes on with what it has, and a restart would lose that.
+          # There is no liveness probe. Without istiod the waypoint keeps its configuration, which a restart would lose.
           securityContext:
             privileged: false
             allowPrivilegeEscalation: false
@@ -248,8 +248,8 @@ metadata:
     example.org/ticket: MESH-7
 spec:
   gatewayClassName: istio-waypoint
-  # An address of type Hostname tells istiod that the Deployment is not its to make. (With none, or with an IP address, it would
-  # make one of the same name.)
+  # An address of type Hostname stops istiod from creating the Deployment. With no address or an IP
+  # address, istiod would create one with the same name.
   addresses:
     - type: Hostname
       value: "waypoint.shop.svc.cluster.local"
@@ -302,7 +302,7 @@ spec:
   ports:
     - {name: status-port, port: 15021, protocol: TCP, appProtocol: tcp}
     - {name: mesh, port: 15008, protocol: TCP, appProtocol: hbone}
-  # By this label istiod knows which pods are the Gateway's.
+  # istiod uses this label to find the Gateway's pods.
   selector:
     gateway.networking.k8s.io/gateway-name: "waypoint"
 ---

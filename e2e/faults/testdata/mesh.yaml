@@ -1,7 +1,9 @@
-# What stands around the waypoint of the bench of troubles. istiod makes mesh.json of it: `go test ./fake -run TestMeshOfFaults -update`, which also
-# checks in each run that istiod would still say the same.
+# The mesh around the waypoint in the fault tests. istiod generates mesh.json from it:
+# `go test ./fake -run TestMeshOfFaults -update`. Without -update, that test checks that
+# istiod's output has not changed.
 #
-# There is a service for each place where the waypoint waits. Pods are in 10.62.0.0/24 here, and on loopback addresses in the tests.
+# There is one Service for each point where the waypoint waits. Pods are in 10.62.0.0/24 here, and
+# on loopback addresses in the tests.
 apiVersion: v1
 kind: Namespace
 metadata:
@@ -48,7 +50,7 @@ metadata:
 spec: {serviceAccountName: waypoint}
 status: {podIP: 10.244.0.9}
 ---
-# The neighbour's service, which is never in trouble.
+# The neighboring Service, which never has a fault.
 apiVersion: v1
 kind: Service
 metadata: {name: neighbour}
@@ -66,7 +68,8 @@ metadata:
 spec: {serviceAccountName: default}
 status: {podIP: 10.62.0.1}
 ---
-# Pods that fail: in the mesh, and outside of it, where nothing of HBONE is between the waypoint and the application.
+# Failing pods in the mesh, and outside it, where there is no HBONE between the waypoint and the
+# application.
 apiVersion: v1
 kind: Service
 metadata: {name: pod}
@@ -117,7 +120,7 @@ metadata:
 spec: {serviceAccountName: default}
 status: {podIP: 10.62.0.4}
 ---
-# What gives its clients two seconds for an answer.
+# A Service with a two-second response timeout.
 apiVersion: v1
 kind: Service
 metadata: {name: limited}
@@ -144,7 +147,7 @@ spec:
   - timeouts: {request: 2s}
     backendRefs: [{name: limited, port: 80}]
 ---
-# Authorization services, over gRPC and over HTTP, and who asks them.
+# gRPC and HTTP authorization services, and the Services that use them.
 apiVersion: v1
 kind: Service
 metadata: {name: asks-grpc}
@@ -229,7 +232,7 @@ spec:
   provider: {name: authz-http}
   rules: [{}]
 ---
-# A service whose clients show tokens, and the keys for these.
+# A Service whose clients send tokens, and the keys for those tokens.
 apiVersion: v1
 kind: Service
 metadata: {name: tokens}
@@ -270,7 +273,7 @@ spec:
   targetRefs: [{kind: Service, group: "", name: tokens}]
   jwtRules: [{issuer: issuer@example, jwksUri: "http://keys.default.svc.cluster.local:8000/jwks"}]
 ---
-# Collectors of spans and a service for access logs, and who reports to them.
+# Span collectors, an access log service, and the Services that report to them.
 apiVersion: v1
 kind: Service
 metadata: {name: traced-zipkin}
@@ -391,7 +394,7 @@ spec:
   targetRefs: [{kind: Service, group: "", name: logged}]
   accessLogging: [{providers: [{name: log-service}]}]
 ---
-# Services whose access logs go to files: one that cannot be written, and one that nobody reads.
+# Services that write access logs to files. One file cannot be written, and the other is never read.
 apiVersion: v1
 kind: Service
 metadata: {name: log-full}
@@ -440,7 +443,7 @@ spec:
   targetRefs: [{kind: Service, group: "", name: log-unread}]
   accessLogging: [{providers: [{name: log-unread}]}]
 ---
-# What has long answers, in the mesh and outside of it.
+# Services with long responses, inside and outside the mesh.
 apiVersion: v1
 kind: Service
 metadata: {name: long}

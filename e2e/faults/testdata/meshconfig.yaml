@@ -1,4 +1,5 @@
-# The MeshConfig of mesh.yaml. Connects have two seconds, not Istio's ten, and so have authorization services.
+# The MeshConfig for mesh.yaml. The connect timeout is two seconds instead of Istio's ten, and
+# authorization services have the same timeout.
 defaultProviders: {metrics: [prometheus]}
 accessLogFile: /dev/stdout
 connectTimeout: 2s

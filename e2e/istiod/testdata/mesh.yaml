@@ -1,4 +1,5 @@
-# The extension providers that the corpus names, good and bad. The test adds trust domains and the root namespace.
+# The valid and invalid extension providers that the corpus refers to. The test adds trust domains
+# and the root namespace.
 extensionProviders:
 - name: http-full
   envoyExtAuthzHttp:

@@ -1,4 +1,4 @@
-# Marks that tools look for.
+# Metadata that deployment tools use.
 defaults:
   deploymentAnnotations: {argocd.argoproj.io/sync-wave: "2", reloader.stakater.com/auto: "true"}
   deploymentLabels: {team: mesh}

@@ -1,4 +1,4 @@
-# Nobody in but the mesh and Prometheus.
+# Only the mesh and Prometheus can connect.
 defaults:
   networkPolicy: {enabled: true}
   podMonitor: {enabled: true, interval: 30s}

@@ -1,4 +1,4 @@
-# Certificates by istio-csr, and a short life for them.
+# Short-lived certificates from istio-csr.
 istio: {caAddress: "cert-manager-istio-csr.cert-manager.svc:443"}
 defaults:
   proxyMetadata: {SECRET_TTL: 1h}

@@ -1,4 +1,4 @@
-# Nodes of its own.
+# Dedicated nodes.
 defaults:
   nodeSelector: {node.kubernetes.io/role: mesh}
   tolerations:

@@ -1,4 +1,4 @@
-# A pause before the end, for a load balancer that is slow.
+# A pause before shutdown, for a slow load balancer.
 defaults:
   lifecycle: {preStop: {sleep: {seconds: 5}}}
   drain: {terminationGracePeriodSeconds: 60}

@@ -1,4 +1,4 @@
-# One family.
+# A single IP family.
 defaults:
   ipFamilyPolicy: SingleStack
   ipFamilies: [IPv4]

@@ -1,3 +1,3 @@
-# A seccomp profile of the nodes.
+# A seccomp profile that is installed on the nodes.
 defaults:
   seccompProfile: {type: Localhost, localhostProfile: profiles/waypoint.json}

@@ -1,4 +1,4 @@
-# A container beside the waypoint, and one before it.
+# A sidecar container and an init container.
 defaults:
   volumes: [{name: logs, emptyDir: {}}]
   volumeMounts: [{name: logs, mountPath: /var/log/waypoint}]

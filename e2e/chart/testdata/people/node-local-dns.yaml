@@ -1,4 +1,4 @@
-# The DNS cache of the node.
+# A node-local DNS cache.
 defaults:
   dnsPolicy: None
   dnsConfig:

@@ -1,4 +1,4 @@
-# A constraint that counts other pods, too.
+# A constraint that also counts other pods.
 defaults:
   topologySpreadConstraints:
     - maxSkew: 2

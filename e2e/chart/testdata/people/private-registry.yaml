@@ -1,4 +1,4 @@
-# A private registry, with the secret as Istio writes it.
+# A private registry, with the pull secret in Istio's format.
 defaults:
   image:
     repository: registry.example/mesh/waypoint

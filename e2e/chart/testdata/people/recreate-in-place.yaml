@@ -1,4 +1,4 @@
-# No room for one pod more.
+# The cluster has no capacity for an extra pod.
 defaults:
   replicas: 3
   rollingUpdate: {maxSurge: 0, maxUnavailable: 1}

@@ -1,2 +1,2 @@
-# An istiod with a revision, and a root certificate of its own.
+# A revisioned istiod with its own root certificate.
 istio: {revision: 1-32-1, trustBundleName: corporate-roots, trustDomain: example.org}

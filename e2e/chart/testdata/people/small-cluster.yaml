@@ -1,4 +1,4 @@
-# One waypoint, with what a small cluster has to give.
+# One waypoint with resources that fit a small cluster.
 defaults:
   resources:
     requests: {cpu: 10m, memory: 64Mi}

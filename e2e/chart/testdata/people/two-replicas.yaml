@@ -1,4 +1,4 @@
-# Two pods that nodes can be drained under.
+# Two replicas, so that nodes can be drained.
 defaults:
   replicas: 2
   pdb: {enabled: true, minAvailable: 1}

@@ -1,4 +1,4 @@
-# CUSTOM as istiod's validation refuses it, and what is made of it where it gets past.
+# CUSTOM policies that istiod's validation rejects, and their translation if validation is bypassed.
 ---
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy

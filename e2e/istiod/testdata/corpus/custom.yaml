@@ -1,4 +1,5 @@
-# CUSTOM: an external authorizer, named among the extension providers of testdata/mesh.yaml.
+# CUSTOM policies, which name an external authorizer from the extension providers in
+# testdata/mesh.yaml.
 ---
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy

@@ -1,5 +1,5 @@
-# Annotations that istiod's validation refuses: no boolean, or on an action that has no dry run. It acts on them all the same
-# where they get past it.
+# istiod's validation rejects these annotations, because they are not booleans or the action does
+# not support dry run. If validation is bypassed, istiod still acts on them.
 ---
 apiVersion: security.istio.io/v1beta1
 kind: AuthorizationPolicy

@@ -1,4 +1,5 @@
-# The annotation istio.io/dry-run: what strconv.ParseBool takes for true is only evaluated, everything else is enforced.
+# A policy is a dry run if strconv.ParseBool parses its istio.io/dry-run annotation as true.
+# Otherwise it is enforced.
 ---
 apiVersion: security.istio.io/v1beta1
 kind: AuthorizationPolicy

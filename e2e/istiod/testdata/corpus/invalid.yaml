@@ -1,4 +1,5 @@
-# What istiod's validation refuses: an error that names the policy is expected of us, and no rules.
+# istiod's validation rejects these policies. The expected result is an error that names the policy,
+# and no rules.
 ---
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy

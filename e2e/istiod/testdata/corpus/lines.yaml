@@ -1,4 +1,4 @@
-# What only some lines of Istio accept, or translate differently.
+# Only some Istio releases accept these policies, or releases translate them differently.
 ---
 apiVersion: security.istio.io/v1beta1
 kind: AuthorizationPolicy

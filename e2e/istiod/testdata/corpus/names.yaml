@@ -1,4 +1,4 @@
-# Names of objects are part of the names of Envoy's policies, whatever is in them.
+# Object names become part of Envoy's policy names, whatever characters they contain.
 ---
 apiVersion: security.istio.io/v1beta1
 kind: AuthorizationPolicy

@@ -1,4 +1,5 @@
-# How rules, sources, operations and conditions combine: lists are "or", fields of one entry are "and".
+# This covers how rules, sources, operations and conditions combine. List entries are ORed, and the
+# fields of one entry are ANDed.
 ---
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy

@@ -1,4 +1,5 @@
-# Attachments that istiod's validation refuses, and what they select where they get past.
+# istiod's validation rejects these attachments. The test also checks what they select if validation
+# is bypassed.
 ---
 apiVersion: security.istio.io/v1beta1
 kind: AuthorizationPolicy

@@ -1,5 +1,5 @@
-# To what a policy is attached. A waypoint looks at targetRefs alone, by kind: its Gateway, its class, and the Service or
-# ServiceEntry behind the chain; selectors and policies without a target are for others.
+# A waypoint uses only targetRefs: its Gateway, its GatewayClass, and the filter chain's Service or
+# ServiceEntry. Policies with a selector or without a target are for other proxies.
 ---
 apiVersion: security.istio.io/v1beta1
 kind: AuthorizationPolicy

@@ -1,4 +1,5 @@
-# What a TCP chain cannot see: an ALLOW rule goes as a whole, DENY and AUDIT rules hold without the attribute.
+# A TCP chain cannot see these attributes. An ALLOW rule is dropped entirely. DENY and AUDIT rules
+# apply without the attribute.
 ---
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy

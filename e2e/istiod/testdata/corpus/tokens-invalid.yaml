@@ -1,4 +1,4 @@
-# RequestAuthentications that istiod's validation refuses.
+# RequestAuthentications that istiod's validation rejects.
 ---
 apiVersion: security.istio.io/v1
 kind: RequestAuthentication

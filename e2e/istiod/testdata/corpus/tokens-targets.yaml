@@ -1,4 +1,4 @@
-# To what a RequestAuthentication is attached: as a policy is.
+# A RequestAuthentication is attached in the same way as a policy.
 ---
 apiVersion: security.istio.io/v1
 kind: RequestAuthentication

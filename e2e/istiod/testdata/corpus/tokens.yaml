@@ -1,5 +1,6 @@
-# RequestAuthentication: which tokens are looked at. keys.test:8080 is a server of the test: /keys has a key set, /openid
-# describes an issuer, everything else is not found. Nothing listens on 127.0.0.1:1.
+# This covers which tokens a RequestAuthentication checks. keys.test:8080 is a test server: /keys
+# returns a key set, /openid describes an issuer, and all other paths are not found. Nothing listens
+# on 127.0.0.1:1.
 ---
 apiVersion: security.istio.io/v1beta1
 kind: RequestAuthentication

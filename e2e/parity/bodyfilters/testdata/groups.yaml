@@ -1,4 +1,4 @@
-# What is sent through chains of filters; see group in compare_test.go.
+# The traffic to send through each filter chain. See group in compare_test.go.
 - name: gzip
   filters:
   - &gzip

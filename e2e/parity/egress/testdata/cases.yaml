@@ -1,6 +1,7 @@
-# The server's certificate is for example.com, *.example.com, 127.0.0.1 and ::1. Each case is a cluster; options are its
-# upstream_http_protocol_options, tls is put into its TLS context, validation into the context's validation_context, which trusts the
-# server's certificate unless it is untrusted. Requests are "host header=value …".
+# The server's certificate is for example.com, *.example.com, 127.0.0.1 and ::1. Each case is a
+# cluster. "options" is its upstream_http_protocol_options, "tls" is added to its TLS context, and
+# "validation" to the validation_context. The cluster trusts the server's certificate unless
+# "untrusted" is set. Requests have the form "host header=value …".
 cases:
 - name: automatic # what istiod sends for mode SIMPLE
   options: {auto_sni: true, auto_san_validation: true}

@@ -1,8 +1,8 @@
-# These are held beside a real Envoy here. They also run in waypoint/filters/extauthz, against what came of them before: go test ./waypoint/filters/extauthz -update
-# rewrites that.
+# These cases are compared with a real Envoy here. They also run in waypoint/filters/extauthz against
+# recorded results, which `go test ./waypoint/filters/extauthz -update` rewrites.
 #
-# What the service says, by the last part of a request's path. Of a name that is not here it says nothing: an error over gRPC, 500 over
-# HTTP; "hang" waits until the proxy gives up.
+# The service's responses, selected by the last path segment of the request. An unlisted name gets
+# an error over gRPC and 500 over HTTP. "hang" waits until the proxy times out.
 grpc:
   ok: {status: {code: 0}}
   empty: {}

@@ -1,4 +1,5 @@
-# What an external processor says of requests and answers, and what comes of it here and in a real Envoy. Values of headers are base64, as raw_value is.
+# Each case gives an external processor's replies to a request and its response. The results are
+# compared with a real Envoy. Header values are base64-encoded, like raw_value.
 - name: heads are shown, and pass
   requests: ["GET /", "x-a=1 x-a=2 POST /path?q=1 hello"]
 
@@ -153,7 +154,8 @@
   says: {request_headers: *change}
   requests: ["GET /", "POST / hello"]
 
-# A stream that ends by a timeout takes along what the processor has not read yet: timeouts leave a busy machine time for that.
+# When a stream times out, messages that the processor has not read are lost. The timeouts are long
+# enough for a busy machine to read them.
 - name: it takes too long
   filter: {message_timeout: 1s}
   says: {request_headers: hang}

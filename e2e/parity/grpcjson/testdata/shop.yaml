@@ -1,4 +1,4 @@
-# The service's descriptor, as protoc would write it (FileDescriptorProto).
+# The service's FileDescriptorProto, as protoc would generate it.
 name: shop.proto
 package: shop
 syntax: proto3

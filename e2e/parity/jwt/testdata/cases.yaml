@@ -33,7 +33,7 @@ tokens:
   bad-aud: {sections: ['{"alg":"RS256"}', '{"iss":"me","aud":{"a":1}}', 'x']}
 
 cases:
-# As istiod makes it of a RequestAuthentication with one rule.
+# istiod generates this for a RequestAuthentication with one rule.
 - name: usual
   filter: &usual
     providers:
@@ -102,7 +102,7 @@ cases:
   filter: *usual
   requests: ["GET / | authorization: Bearer ${line-break}"]
 
-# As istiod makes it of two rules.
+# istiod generates this for two rules.
 - name: two-issuers
   filter:
     providers:
@@ -128,7 +128,7 @@ cases:
   - "GET / | authorization: Bearer ${good} | x-token: ${expired}"
   - "GET / | authorization: Bearer ${expired} | x-token: ${expired}"
 
-# As istiod makes it of a rule with presence REQUIRED, and of that with one that is optional.
+# istiod generates these for a rule with presence REQUIRED, without and with an optional rule.
 - name: required
   filter:
     providers: {origins-0: {issuer: me, local_jwks: {inline_string: "${keys RS256}"}, payload_in_metadata: payload}}
@@ -155,7 +155,7 @@ cases:
   - "GET / | authorization: Bearer ${good} | x-token: ${other}"
   - "GET / | authorization: Bearer ${good} | x-token: ${expired}"
 
-# A header for claims of a provider whose token is not looked at.
+# A claim header of a provider whose token is not checked.
 - name: not-looked-at
   filter: &two
     providers:

@@ -1,6 +1,8 @@
-# Scripts for Envoy's Lua filter, each of a kind that public repositories, guides and questions have, in our own words. A request is "header=value … METHOD /path body";
-# the backend answers with what it got. The cluster "service" answers /allow with 200, /deny with 403 and a reason, /json with a document, /echo with its request, /slow never,
-# and "closed" does not answer.
+# Scripts for Envoy's Lua filter, written for this test after patterns in public repositories,
+# guides and questions. A request has the form "header=value … METHOD /path body", and the backend
+# echoes it. The "service" cluster responds to /allow with 200, /deny with 403 and a reason, /json
+# with a document and /echo with the request. It never responds to /slow. The "closed" cluster does
+# not respond.
 
 # --- headers
 - name: a header for the backend
@@ -104,7 +106,7 @@
     end
   requests: ["GET /a?x=1&token=secret&y=2", "GET /a?token=secret", GET /a]
 
-# --- refusing
+# --- denials
 - name: a missing key
   script: |
     function envoy_on_request(handle)
@@ -307,7 +309,7 @@
       handle:headers():add("x-plan", plan)
     end
 
-# --- what is around a request
+# --- request context
 - name: who and how
   script: |
     function envoy_on_request(handle)
@@ -345,7 +347,7 @@
       handle:logInfo("is not seen")
     end
 
-# --- limits and mistakes
+# --- limits and errors
 - name: a mistake lets the request pass
   script: |
     function envoy_on_request(handle)
@@ -376,7 +378,7 @@
       handle:respond({[":status"] = "500"}, "too late")
     end
 
-# --- as people write it
+# --- real-world style
 - name: capitals in an answer
   script: |
     function envoy_on_request(handle)

@@ -1,5 +1,6 @@
-# Rate limits, each for requests of its own, through both proxies. See limitCase in compare_test.go. Where a limit is to be seen in what the
-# service is asked, it ends with the request's id.
+# Each rate limit case has its own requests, which go through both proxies. See limitCase in
+# compare_test.go. A limit that is checked in the request to the rate limit service ends with the
+# request ID.
 
 answers:
   ok: {overall_code: OK}
@@ -84,7 +85,7 @@ cases:
   route: {rate_limits: [{actions: [{remote_address_match: {descriptor_value: v, address_matcher: {invert_match: true, ranges: [{address_prefix: 127.0.0.0, prefix_len: 8}]}}}, {request_headers: {header_name: x-id, descriptor_key: id}}]}]}
   requests: ["/"]
 
-# What the service answers.
+# The service's responses.
 - name: headers
   route: {rate_limits: [{actions: [{generic_key: {descriptor_value: v}}, {request_headers: {header_name: x-id, descriptor_key: id}}]}]}
   global: {domain: headers}
@@ -106,7 +107,7 @@ cases:
   global: {domain: nobody}
   requests: ["/", "content-type=application/grpc /"]
 
-# Which limits hold.
+# Which limits apply.
 - name: of the host
   host: {rate_limits: [{actions: [{generic_key: {descriptor_value: host}}, {request_headers: {header_name: x-id, descriptor_key: id}}]}]}
   requests: ["/"]
@@ -155,7 +156,7 @@ cases:
   route: {rate_limits: [{actions: [{generic_key: {descriptor_value: v}}]}, {apply_on_stream_done: true, actions: [{generic_key: {descriptor_value: v}}, {request_headers: {header_name: x-id, descriptor_key: id}}]}]}
   requests: ["/"]
 
-# Local limits. Tokens come back slowly, so that no machine is too slow for this.
+# Local limits. Tokens refill slowly so that the test also passes on a slow machine.
 - name: local
   local: {filter_enabled: {default_value: {numerator: 100}}, filter_enforced: {default_value: {numerator: 100}}, token_bucket: {max_tokens: 2, tokens_per_fill: 1, fill_interval: 36000s}}
   requests: ["/", "/", "/", "content-type=application/grpc /"]

@@ -1,4 +1,4 @@
-# Connection managers, see setting in compare_test.go.
+# Connection manager settings. See setting in compare_test.go.
 - name: istiod
   cases:
   - name: exact

@@ -1,4 +1,5 @@
-# Requests for the plugins: what the plugin does with each is in its header x-do, see the plugins' sources.
+# Requests for the plugins. The x-do header selects the plugin's action; see the plugins' source
+# code.
 rust:
 - x-do=greet GET /
 - x-do=add x-a=1 GET /

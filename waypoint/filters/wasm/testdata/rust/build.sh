@@ -1,8 +1,8 @@
 #!/bin/sh
-# Makes the module that the tests use. It needs Rust with the target wasm32-wasip1.
+# Builds the module that the tests use. It requires Rust with the wasm32-wasip1 target.
 set -e
 cd "$(dirname "$0")"
-# Panics name files: without this, with the folders of the machine that has compiled it.
+# Panic messages include file paths. This keeps the build machine's directories out of them.
 sources=$(echo "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*)
 RUSTFLAGS="--remap-path-prefix=$sources= --remap-path-prefix=$(rustc --print sysroot)=" \
 	cargo build --release --target wasm32-wasip1 --target-dir "${TMPDIR:-/tmp}/gowaypoint-plugin"

@@ -1,5 +1,5 @@
-//! A plugin for tests: what it does with a request is in the header x-do, as words with their arguments behind colons.
-//! build.sh makes ../plugin.wasm of it.
+//! A test plugin. The x-do request header lists its actions as words with colon-separated arguments.
+//! build.sh compiles it to ../plugin.wasm.
 
 use proxy_wasm::traits::{Context, HttpContext, RootContext};
 use proxy_wasm::types::{Action, ContextType, LogLevel, MetricType};
