@@ -24,22 +24,22 @@ linters:
         - fmt.Fprintln
     gocritic:
       disabled-checks:
-        - ifElseChain # a chain of conditions on different things is not a switch
+        - ifElseChain # unrelated conditions do not belong in a switch
         - singleCaseSwitch
     staticcheck:
       checks:
         - all
-        - -ST1000 # the golangci-lint defaults, up to ST1022; revive asks for the comments
+        - -ST1000 # the golangci-lint defaults, up to ST1022; revive checks doc comments
         - -ST1003
         - -ST1016
         - -ST1020
         - -ST1021
         - -ST1022
-        - -QF1008 # b.Conn.Reset says whose Reset it is, where the type around it has methods of its own
+        - -QF1008 # b.Conn.Reset is clearer when the outer type has its own methods
     misspell:
-      mode: restricted # comments only: identifiers and strings are spelled as the protocols and the xDS fields are
+      mode: restricted # comments only; identifiers and strings follow protocol and xDS spelling
     revive:
-      rules: # only what says that everything public is explained
+      rules: # only the rules that require documentation for exported names
         - name: exported
           arguments: [disableStutteringCheck]
         - name: package-comments
@@ -55,15 +55,15 @@ linters:
             - github.com/gowaypoint/gowaypoint/internal/testutil
           deny:
             - pkg: github.com/gowaypoint/gowaypoint
-              desc: authz is a library; it imports nothing of the proxy
-        policy: # all of authz but the guards of servers, and the tests, which have servers
+              desc: authz is a library and must not import the proxy
+        policy: # all of authz except the server guards and the tests, which run servers
           files: ["${base-path}/authz/**", "!${base-path}/authz/{httpauthz,grpcauthz}/**", "!$test"]
           list-mode: lax
           deny:
             - pkg: google.golang.org/grpc
-              desc: authz does no I/O
+              desc: authz must not do I/O
             - pkg: net/http
-              desc: authz does no I/O
+              desc: authz must not do I/O
         xdsclient:
           files: ["${base-path}/xdsclient/**"]
           list-mode: lax
@@ -71,7 +71,7 @@ linters:
             - github.com/gowaypoint/gowaypoint/xdsclient
           deny:
             - pkg: github.com/gowaypoint/gowaypoint
-              desc: xdsclient knows nothing of the proxy, of policy or of telemetry
+              desc: xdsclient must not import the proxy, policy or telemetry packages
         telemetry:
           files: ["${base-path}/telemetry/**"]
           list-mode: lax
@@ -79,33 +79,33 @@ linters:
             - github.com/gowaypoint/gowaypoint/telemetry
           deny:
             - pkg: github.com/gowaypoint/gowaypoint
-              desc: telemetry is told everything in a Record
+              desc: telemetry must get all of its input from a Record
         methods: # see waypoint/admin/ui.go
           files: ["${base-path}/{authz,cmd,extend,internal,telemetry,waypoint,xdsclient}/**", "!$test"]
           list-mode: lax
           deny:
             - pkg: text/template
-              desc: the linker would keep every method of every type, 8 MB
+              desc: the linker would keep every method of every type, which adds 8 MB
             - pkg: html/template
-              desc: the linker would keep every method of every type, 8 MB
+              desc: the linker would keep every method of every type, which adds 8 MB
         waypoint:
           files: ["${base-path}/waypoint/**"]
           list-mode: lax
           deny:
             - pkg: github.com/gowaypoint/gowaypoint/cmd
-              desc: nothing imports the commands
+              desc: command packages must not be imported
             - pkg: github.com/gowaypoint/gowaypoint/extend/program
-              desc: nothing imports the commands
+              desc: command packages must not be imported
             - pkg: github.com/gowaypoint/gowaypoint/internal/cli
-              desc: nothing imports the commands
+              desc: command packages must not be imported
             - pkg: github.com/gowaypoint/gowaypoint/charts
-              desc: nothing imports the packaging
+              desc: packaging code must not be imported
         extend:
           files: ["${base-path}/extend/*.go"]
           list-mode: lax
           deny:
             - pkg: github.com/gowaypoint/gowaypoint
-              desc: extensions know nothing of the proxy's inside
+              desc: extensions must not import the proxy's internals
         datapath:
           files:
             - "${base-path}/waypoint/{h1,h2,exchange,hbone,tcpproxy,cluster,header,message}/**"
@@ -113,21 +113,21 @@ linters:
           list-mode: lax
           deny:
             - pkg: golang.org/x/net/http2$
-              desc: the data path has its own engine (waypoint/h2)
+              desc: the data path uses its own HTTP/2 implementation (waypoint/h2)
         messages:
           files: ["${base-path}/waypoint/{header,message}/**"]
           list-mode: lax
           deny:
             - pkg: net/http
-              desc: the messages of the data path are not net/http's
+              desc: the data path does not use net/http message types
         product:
           files: ["${base-path}/**", "!${base-path}/e2e/**"]
           list-mode: lax
           deny:
             - pkg: istio.io/istio
-              desc: only e2e links Istio itself
+              desc: only e2e may import Istio
             - pkg: k8s.io
-              desc: only e2e links Kubernetes
+              desc: only e2e may import Kubernetes
   exclusions:
     generated: strict
     rules:

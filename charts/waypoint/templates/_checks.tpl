@@ -1,6 +1,6 @@
 {{/*
-waypoint.check (list id waypoint): fails where Kubernetes would refuse an object, or would take one that does harm, and says what to change. What a single value may
-be, values.schema.json says.
+waypoint.check (list id waypoint): fails if Kubernetes would reject an object or accept a harmful one.
+The error explains what to change. values.schema.json validates individual values.
 */}}
 {{- define "waypoint.check" -}}
 {{- $id := index . 0 -}}
@@ -63,7 +63,7 @@ be, values.schema.json says.
 {{- if $w.pdb.enabled -}}{{- include "waypoint.checkBudget" . -}}{{- end -}}
 {{- end -}}
 
-{{/* waypoint.checkBudget: a PodDisruptionBudget that lets no pod go blocks the draining of every node that runs one. Kubernetes rounds percentages up. */}}
+{{/* waypoint.checkBudget: rejects a PodDisruptionBudget that allows no evictions, because it blocks node drains. Kubernetes rounds percentages up. */}}
 {{- define "waypoint.checkBudget" -}}
 {{- $id := index . 0 -}}
 {{- $w := index . 1 -}}
@@ -83,7 +83,7 @@ be, values.schema.json says.
 {{- end -}}
 {{- end -}}
 
-{{/* waypoint.quantity: an amount of Kubernetes, such as 100m or 1Gi, as a plain number. */}}
+{{/* waypoint.quantity: converts a Kubernetes quantity, such as 100m or 1Gi, to a number. */}}
 {{- define "waypoint.quantity" -}}
 {{- $text := toString . -}}
 {{- $unit := regexFind "[a-zA-Z]+$" $text -}}

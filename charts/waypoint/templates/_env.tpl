@@ -1,7 +1,8 @@
 {{/*
-waypoint.env (dict "w" waypoint "root" $): the container's environment. Its order is that of istiod's template, so that the two can be
-laid side by side; then come the variables of `env`. A name is there once, since of two Kubernetes would take the last and a patch by
-name the first: proxyMetadata replaces the template's, `env` replaces both.
+waypoint.env (dict "w" waypoint "root" $): returns the container's environment. It follows the
+order of istiod's template, for easy comparison, and ends with the variables in `env`. Each name
+appears once, because Kubernetes uses the last duplicate but a patch by name changes the first.
+proxyMetadata overrides the template, and `env` overrides both.
 */}}
 {{- define "waypoint.env" -}}
 {{- $metadata := include "waypoint.metadata" .w | fromJson -}}

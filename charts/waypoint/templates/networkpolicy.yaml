@@ -1,5 +1,5 @@
 {{- range include "waypoint.list" . | fromJsonArray }}
-{{- if (.networkPolicy).enabled }}{{/* a release that keeps older values has no such key */}}
+{{- if (.networkPolicy).enabled }}{{/* the key is missing if a release reuses older values */}}
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy

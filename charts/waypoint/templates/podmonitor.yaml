@@ -1,5 +1,5 @@
 {{- range include "waypoint.list" . | fromJsonArray }}
-{{- if (.podMonitor).enabled }}{{/* a release that keeps older values has no such key */}}
+{{- if (.podMonitor).enabled }}{{/* the key is missing if a release reuses older values */}}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor

@@ -1,4 +1,4 @@
-{{- if (.Values.prometheusRule).enabled }}{{/* a release that keeps older values has no such key */}}
+{{- if (.Values.prometheusRule).enabled }}{{/* the key is missing if a release reuses older values */}}
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:

@@ -144,5 +144,5 @@ spec:
   containers:
   - name: app
     image: echo
-    ports: [{containerPort: 8080}, {containerPort: 80}, {containerPort: 443}] # the latter two for who knows it by its name alone
+    ports: [{containerPort: 8080}, {containerPort: 80}, {containerPort: 443}] # the last two are for clients that know only its name
 status: {podIP: 10.244.0.3}
