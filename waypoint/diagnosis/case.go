@@ -47,6 +47,9 @@ type Case struct {
 	// attempt. Each is nil if the request failed before it was selected.
 	Cluster *cluster.Cluster
 	Host    *cluster.Host
+	// FirstAttemptStart is when the first attempt began, or 0 if the request
+	// was not retried. Record.Timing describes only the last attempt.
+	FirstAttemptStart telemetry.Moment
 	// AwaitingUpload reports that the proxy was waiting for more of the request
 	// body.
 	AwaitingUpload bool

@@ -1,6 +1,7 @@
 package diagnosis
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
@@ -13,7 +14,7 @@ const (
 	smallBody = 64 << 10
 	// keepAliveRaceWindow is a generous round trip. An endpoint that closes a
 	// reused connection any later has probably received the request.
-	keepAliveRaceWindow = time.Second
+	keepAliveRaceWindow = 250 * time.Millisecond
 )
 
 // attributeTime sets f.Phase if a request that timed out spent most of its time
@@ -24,13 +25,14 @@ func (c *Case) attributeTime(f *failures.Failure) {
 	if f.Session || f.Begun {
 		return
 	}
-	firstSent, sent := r.Timing.UpstreamFirstTx.Offset(), f.Sent
+	firstAttempt := cmp.Or(c.FirstAttemptStart, r.Timing.PoolWait)
+	firstSent := cmp.Or(c.FirstAttemptStart, r.Timing.UpstreamFirstTx)
 	lastReceived, received := r.Timing.DownstreamLastRx.Offset(), r.Timing.DownstreamLastRx != 0
 	cause := f.Cause
 	switch {
-	case r.Flags.Has(telemetry.FlagDelayInjected) && (!sent || firstSent > f.After/2):
+	case r.Flags.Has(telemetry.FlagDelayInjected) && (firstAttempt == 0 || firstAttempt.Offset() > f.After/2):
 		f.Phase, cause = failures.PhaseFaultDelay, failures.FaultInjected
-	case sent && firstSent > f.After/2:
+	case f.Sent && firstSent.Offset() > f.After/2:
 		f.Phase = failures.PhaseBeforeSending
 	case r.GRPC:
 		// A gRPC client may keep its side of a stream open.

@@ -29,8 +29,10 @@ type failureInfo struct {
 	expiredTimeout *endReason
 	poolLimit      string // the connection pool limit that was hit
 
-	reusedConnection bool // see [diagnosis.Case]
-	redirectLoop     bool
+	// See the fields with the same names in [diagnosis.Case].
+	firstAttemptStart telemetry.Moment
+	reusedConnection  bool
+	redirectLoop      bool
 }
 
 // recordReplyFailure records the local reply r as a failure if it has an HTTP
@@ -70,6 +72,7 @@ func (e *exchange) diagnose() {
 		Cause: t.cause, Record: r, Status: t.status, Detail: t.reason, Err: t.err, Request: &e.req,
 		Routes: e.http.Routes, Route: e.route, Cluster: e.cluster, Host: t.host,
 		AwaitingUpload: e.isAwaitingUpload(), ReusedConnection: t.reusedConnection, RedirectLoop: t.redirectLoop,
+		FirstAttemptStart: t.firstAttemptStart,
 	}
 	if t.cause == failures.NoService {
 		c.TunnelDst, _ = netip.ParseAddrPort(e.req.Authority)
