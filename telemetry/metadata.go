@@ -22,7 +22,7 @@ func failureField(f *failures.Failure, name string) string {
 	case "reason":
 		return f.Reason()
 	case "look_at":
-		return f.LookAt()
+		return f.Hint()
 	}
 	return ""
 }

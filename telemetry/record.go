@@ -97,9 +97,9 @@ type Millis struct {
 	ok bool
 }
 
-// Took returns a Millis that is present and holds d. A negative d is stored as
-// zero.
-func Took(d time.Duration) Millis { return Millis{max(d, 0), true} }
+// MillisOf returns a Millis that is present and holds d. A negative d is stored
+// as zero.
+func MillisOf(d time.Duration) Millis { return Millis{max(d, 0), true} }
 
 // Get returns the duration and reports whether it is present.
 func (m Millis) Get() (time.Duration, bool) { return m.d, m.ok }
@@ -233,7 +233,7 @@ type Record struct {
 	// UpstreamAddress is the IP address and port of the selected endpoint.
 	UpstreamAddress netip.AddrPort
 	// Link is the upstream connection, or nil if there was none.
-	Link *Link
+	Link *UpstreamConn
 	// EarlierHosts lists the endpoints of all attempts before the last one, in
 	// the format of UpstreamHost and each followed by a comma. For HTTP it
 	// includes only the attempts that obtained a connection. EarlierLinks lists
@@ -280,9 +280,9 @@ type Record struct {
 	NoChain bool
 }
 
-// A Link describes an upstream connection. It is immutable and is shared by all
-// requests on that connection.
-type Link struct {
+// An UpstreamConn describes an upstream connection. It is immutable and is
+// shared by all requests on that connection.
+type UpstreamConn struct {
 	// ID identifies the upstream connection within this process. IDs start at 1.
 	ID uint64
 	// Local is the local address of the connection. It is not valid for a

@@ -2,32 +2,32 @@ package telemetry
 
 import "time"
 
-// A Moment is the time of an event in a request or connection, relative to
-// Record.Start. It is stored as the offset plus one nanosecond, so that the
+// A RelativeTime is the time of an event in a request or connection, relative
+// to Record.Start. It is stored as the offset plus one nanosecond, so that the
 // zero value means unknown.
-type Moment time.Duration
+type RelativeTime time.Duration
 
-// At returns the Moment that is d after Record.Start.
-func At(d time.Duration) Moment { return Moment(max(d, 0) + 1) }
+// At returns the RelativeTime that is d after Record.Start.
+func At(d time.Duration) RelativeTime { return RelativeTime(max(d, 0) + 1) }
 
-// Before returns the Moment that is d before Record.Start.
-func Before(d time.Duration) Moment { return min(startMoment-Moment(d), -1) }
+// Before returns the RelativeTime that is d before Record.Start.
+func Before(d time.Duration) RelativeTime { return min(startMoment-RelativeTime(d), -1) }
 
 // SinceStart returns the time from Record.Start to m. The result is absent if m
 // is unknown or precedes the start.
-func (m Moment) SinceStart() Millis { return m.After(startMoment) }
+func (m RelativeTime) SinceStart() Millis { return m.After(startMoment) }
 
 // Offset returns the time from Record.Start to m. It is negative if m precedes
 // the start.
-func (m Moment) Offset() time.Duration { return time.Duration(m - startMoment) }
+func (m RelativeTime) Offset() time.Duration { return time.Duration(m - startMoment) }
 
 // After returns the time from since to m. The result is absent if either moment
 // is unknown or if m precedes since.
-func (m Moment) After(since Moment) Millis {
+func (m RelativeTime) After(since RelativeTime) Millis {
 	if m == 0 || since == 0 || m < since {
 		return Millis{}
 	}
-	return Took(time.Duration(m - since))
+	return MillisOf(time.Duration(m - since))
 }
 
 // Timing holds the times of the events in a request or connection. The names in
@@ -38,17 +38,17 @@ type Timing struct {
 	// TunnelStart (TUNNEL_BEG) is when the CONNECT request of the enclosing
 	// tunnel arrived. It is set only for the first request in a tunnel, because
 	// the time before a later request is just client idle time.
-	TunnelStart Moment
+	TunnelStart RelativeTime
 	// PolicyStart (POLICY_BEG) is when the first access control filter started,
 	// and PolicyEnd (POLICY_END) is when the last one finished. They are set
 	// only if Record.Wanted includes [WantPolicyTime].
-	PolicyStart, PolicyEnd Moment
+	PolicyStart, PolicyEnd RelativeTime
 	// DownstreamLastRx (DS_RX_END) is when the last byte of the request was
 	// received.
-	DownstreamLastRx Moment
+	DownstreamLastRx RelativeTime
 	// PoolWait (POOL_BEG) is when the request began to wait for an upstream
 	// connection. PoolReady (POOL_END) is when it obtained one.
-	PoolWait, PoolReady Moment
+	PoolWait, PoolReady RelativeTime
 	// ConnectStart (US_CX_BEG) and ConnectEnd (US_CX_END) are when the upstream
 	// connection attempt started and completed. They are set only if the
 	// connection was opened for this request, whereas Envoy repeats them for
@@ -57,29 +57,29 @@ type Timing struct {
 	// Connecting covers all hops, including TLS. HandshakeEnd (US_HS_END)
 	// therefore equals ConnectEnd. It is set only if the endpoint itself uses
 	// TLS.
-	ConnectStart, ConnectEnd, HandshakeEnd Moment
+	ConnectStart, ConnectEnd, HandshakeEnd RelativeTime
 	// SessionEnd (DS_CX_END) is when a TCP session ended.
-	SessionEnd Moment
+	SessionEnd RelativeTime
 	// UpstreamFirstTx (US_TX_BEG) and UpstreamLastTx (US_TX_END) are when the
 	// first and the last byte were sent to the endpoint.
-	UpstreamFirstTx, UpstreamLastTx Moment
+	UpstreamFirstTx, UpstreamLastTx RelativeTime
 	// UpstreamFirstRx (US_RX_BEG), UpstreamFirstBody (US_RX_BODY_BEG) and
 	// UpstreamLastRx (US_RX_END) are when the first byte, the first body byte
 	// and the last byte of the response were received from the endpoint.
-	UpstreamFirstRx, UpstreamFirstBody, UpstreamLastRx Moment
+	UpstreamFirstRx, UpstreamFirstBody, UpstreamLastRx RelativeTime
 	// DownstreamFirstTx (DS_TX_BEG) and DownstreamLastTx (DS_TX_END) are when
 	// the first and the last byte of the response were sent to the client.
-	DownstreamFirstTx, DownstreamLastTx Moment
+	DownstreamFirstTx, DownstreamLastTx RelativeTime
 }
 
-// startMoment is Record.Start expressed as a Moment.
-const startMoment Moment = 1
+// startMoment is Record.Start expressed as a RelativeTime.
+const startMoment RelativeTime = 1
 
 // A Hop is one named phase of a request, such as connecting to the endpoint.
 // See [Record.Hops].
 type Hop struct {
 	Name     string
-	From, To Moment
+	From, To RelativeTime
 }
 
 // Took returns the duration of the phase.
@@ -112,34 +112,34 @@ func (r *Record) Hops(yield func(Hop) bool) {
 // too, because it treats any other name as a time point that a filter may set.
 var namedMoments = []struct {
 	name string
-	get  func(*Timing) Moment
+	get  func(*Timing) RelativeTime
 }{
-	{"DS_RX_BEG", func(*Timing) Moment { return startMoment }},
-	{"DS_RX_END", func(t *Timing) Moment { return t.DownstreamLastRx }},
-	{"US_CX_BEG", func(t *Timing) Moment { return t.ConnectStart }},
-	{"US_CX_END", func(t *Timing) Moment { return t.ConnectEnd }},
-	{"US_HS_END", func(t *Timing) Moment { return t.HandshakeEnd }},
-	{"US_TX_BEG", func(t *Timing) Moment { return t.UpstreamFirstTx }},
-	{"US_TX_END", func(t *Timing) Moment { return t.UpstreamLastTx }},
-	{"US_RX_BEG", func(t *Timing) Moment { return t.UpstreamFirstRx }},
-	{"US_RX_BODY_BEG", func(t *Timing) Moment { return t.UpstreamFirstBody }},
-	{"US_RX_END", func(t *Timing) Moment { return t.UpstreamLastRx }},
-	{"DS_TX_BEG", func(t *Timing) Moment { return t.DownstreamFirstTx }},
-	{"DS_TX_END", func(t *Timing) Moment { return t.DownstreamLastTx }},
+	{"DS_RX_BEG", func(*Timing) RelativeTime { return startMoment }},
+	{"DS_RX_END", func(t *Timing) RelativeTime { return t.DownstreamLastRx }},
+	{"US_CX_BEG", func(t *Timing) RelativeTime { return t.ConnectStart }},
+	{"US_CX_END", func(t *Timing) RelativeTime { return t.ConnectEnd }},
+	{"US_HS_END", func(t *Timing) RelativeTime { return t.HandshakeEnd }},
+	{"US_TX_BEG", func(t *Timing) RelativeTime { return t.UpstreamFirstTx }},
+	{"US_TX_END", func(t *Timing) RelativeTime { return t.UpstreamLastTx }},
+	{"US_RX_BEG", func(t *Timing) RelativeTime { return t.UpstreamFirstRx }},
+	{"US_RX_BODY_BEG", func(t *Timing) RelativeTime { return t.UpstreamFirstBody }},
+	{"US_RX_END", func(t *Timing) RelativeTime { return t.UpstreamLastRx }},
+	{"DS_TX_BEG", func(t *Timing) RelativeTime { return t.DownstreamFirstTx }},
+	{"DS_TX_END", func(t *Timing) RelativeTime { return t.DownstreamLastTx }},
 	// Known only for TCP.
-	{"DS_CX_BEG", func(t *Timing) Moment { return min(t.SessionEnd, startMoment) }},
-	{"DS_CX_END", func(t *Timing) Moment { return t.SessionEnd }},
-	{"TUNNEL_BEG", func(t *Timing) Moment { return t.TunnelStart }},
-	{"POLICY_BEG", func(t *Timing) Moment { return t.PolicyStart }},
-	{"POLICY_END", func(t *Timing) Moment { return t.PolicyEnd }},
-	{"POOL_BEG", func(t *Timing) Moment { return t.PoolWait }},
-	{"POOL_END", func(t *Timing) Moment { return t.PoolReady }},
+	{"DS_CX_BEG", func(t *Timing) RelativeTime { return min(t.SessionEnd, startMoment) }},
+	{"DS_CX_END", func(t *Timing) RelativeTime { return t.SessionEnd }},
+	{"TUNNEL_BEG", func(t *Timing) RelativeTime { return t.TunnelStart }},
+	{"POLICY_BEG", func(t *Timing) RelativeTime { return t.PolicyStart }},
+	{"POLICY_END", func(t *Timing) RelativeTime { return t.PolicyEnd }},
+	{"POOL_BEG", func(t *Timing) RelativeTime { return t.PoolWait }},
+	{"POOL_END", func(t *Timing) RelativeTime { return t.PoolReady }},
 }
 
 // MomentGetter returns an accessor for the time point with the given
 // %COMMON_DURATION% name, such as "US_TX_BEG". It is meant to be called once,
 // when a format is compiled. ok is false if there is no such time point.
-func MomentGetter(name string) (get func(*Timing) Moment, ok bool) {
+func MomentGetter(name string) (get func(*Timing) RelativeTime, ok bool) {
 	for _, m := range namedMoments {
 		if m.name == name {
 			return m.get, true

@@ -22,9 +22,9 @@
 //     resources of the same response become active. Delta xDS has no
 //     per-resource NACK, so the NACK only informs operators, and istiod does
 //     not resend anything.
-//   - A handler that can apply a resource in part implements [Partial]. Such a
-//     resource is treated as accepted, but every response of its type gets a
-//     NACK that names the unapplied part, until that part is applied.
+//   - A handler that can apply a resource in part implements [PartialHandler].
+//     Such a resource is treated as accepted, but every response of its type
+//     gets a NACK that names the unapplied part, until that part is applied.
 //   - Every response that belongs to a subscription, even an empty one, is
 //     acknowledged with its own nonce as soon as Apply returns. Otherwise
 //     "istioctl proxy-status" would show STALE.

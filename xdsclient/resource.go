@@ -163,9 +163,10 @@ type Handler interface {
 	Apply(*Update) []Rejection
 }
 
-// A Partial is a [Handler] that can accept a resource without applying all of
-// it, so that one invalid part of a large resource does not block the rest.
-type Partial interface {
+// A PartialHandler is a [Handler] that can accept a resource without applying
+// all of it, so that one invalid part of a large resource does not block the
+// rest.
+type PartialHandler interface {
 	Handler
 	// Behind returns the parts of the resources of typeURL that are not active
 	// even though Apply accepted the resources. The client calls it after every

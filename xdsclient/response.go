@@ -168,7 +168,7 @@ func indexResourceNames(
 // finish completes the response that was passed to receive. It caches the
 // resources that were not rejected, records the failures, and queues an ACK or
 // NACK. now is the time of the update. unapplied lists the parts that the
-// handler accepted but did not activate; see [Partial].
+// handler accepted but did not activate; see [PartialHandler].
 func (m *stateMachine) finish(rejected []Rejection, now time.Time, unapplied ...Rejection) {
 	f := m.inflight
 	if f == nil {

@@ -53,7 +53,7 @@ func (x *meshIndex) analyzePolicy(p *Policy) Enforcement {
 		e.checkSelector()
 	}
 	e.checkRuleValues()
-	slices.SortStableFunc(e.result.Traps, func(a, b Trap) int {
+	slices.SortStableFunc(e.result.Traps, func(a, b Pitfall) int {
 		return slices.Index(trapIDsBySeverity, a.ID) - slices.Index(trapIDsBySeverity, b.ID)
 	})
 	return e.result

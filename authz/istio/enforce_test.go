@@ -57,7 +57,7 @@ func TestWhoEnforces(t *testing.T) {
 	if err != nil || len(files) == 0 {
 		t.Fatal("no fixtures", err)
 	}
-	var seen []Trap
+	var seen []Pitfall
 	ran := 0
 	for _, file := range files {
 		t.Run(filepath.Base(file), func(t *testing.T) {
@@ -102,7 +102,7 @@ func TestWhoEnforces(t *testing.T) {
 	argument := regexp.MustCompile(`\\\{\d\\\}`)
 	for _, kind := range trapTemplates {
 		textPattern := regexp.MustCompile("^" + argument.ReplaceAllString(regexp.QuoteMeta(kind.text), ".+") + "$")
-		if !slices.ContainsFunc(seen, func(t Trap) bool { return t.ID == kind.id && textPattern.MatchString(t.Text) }) {
+		if !slices.ContainsFunc(seen, func(t Pitfall) bool { return t.ID == kind.id && textPattern.MatchString(t.Text) }) {
 			t.Errorf("no fixture falls into trap %s: %s", kind.id, kind.text)
 		}
 	}

@@ -124,7 +124,7 @@ type Enforcement struct {
 	// its namespace or, if it has no namespace either, in the mesh.
 	Unknown []Object
 	// Traps lists likely misconfigurations, the most severe first.
-	Traps []Trap
+	Traps []Pitfall
 }
 
 // EnforcedBy describes one proxy that enforces a policy.
@@ -142,8 +142,8 @@ type EnforcedBy struct {
 	L7 bool
 }
 
-// A Trap is a known pitfall: a likely misconfiguration of a policy.
-type Trap struct {
+// A Pitfall is a common misconfiguration of a policy.
+type Pitfall struct {
 	// ID is a stable identifier, such as "selector-behind-waypoint".
 	ID string
 	// Field is the path of the affected policy field, such as

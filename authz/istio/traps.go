@@ -266,7 +266,7 @@ var trapIDsBySeverity = func() (out []string) {
 	return out
 }()
 
-// TrapIDs returns all possible values of Trap.ID, the most severe first.
+// TrapIDs returns all possible values of Pitfall.ID, the most severe first.
 func TrapIDs() []string { return slices.Clone(trapIDsBySeverity) }
 
 // addTrap adds a pitfall of the given kind to the result, unless an identical
@@ -278,7 +278,7 @@ func (e *enforcementQuery) addTrap(kind trapKind, field string, args ...any) {
 		pairs = append(pairs, fmt.Sprintf("{%d}", i), fmt.Sprint(a))
 	}
 	r := strings.NewReplacer(pairs...)
-	t := Trap{
+	t := Pitfall{
 		ID: trapTemplates[kind].id, Field: field, Text: r.Replace(trapTemplates[kind].text),
 		Fix: r.Replace(trapTemplates[kind].fix),
 	}

@@ -36,8 +36,8 @@ const (
 // ParseVersion parses an Istio version such as "1.27.3", "v1.27" or
 // "1.29.1-distroless". The empty string yields [Newest]. A version without a
 // patch number means the first release of that minor version. A version that is
-// newer than all known releases is treated as 1.32; use [TakenAs] to detect
-// that case. A version before 1.24 is an error.
+// newer than all known releases is treated as 1.32; use [EffectiveVersion] to
+// detect that case. A version before 1.24 is an error.
 func ParseVersion(s string) (Version, error) {
 	if s == "" {
 		return Newest, nil
@@ -68,10 +68,10 @@ func ParseVersion(s string) (Version, error) {
 	return v, nil
 }
 
-// TakenAs reports whether s names a release that is newer than all known
-// releases. If so, known is the release that [ParseVersion] substitutes for it.
-// TakenAs is meant for messages to the user.
-func TakenAs(s string) (known string, ok bool) {
+// EffectiveVersion reports whether s names a release that is newer than all
+// known releases. If so, known is the release that [ParseVersion] substitutes
+// for it. EffectiveVersion is meant for messages to the user.
+func EffectiveVersion(s string) (known string, ok bool) {
 	v, err := ParseVersion(s)
 	if err != nil || v != V132 {
 		return "", false

@@ -27,14 +27,15 @@ func TestParseVersion(t *testing.T) {
 	}
 }
 
-// TestTakenAs verifies that TakenAs detects releases that are not known yet, so
-// that users do not mistake the output for that of their release.
-func TestTakenAs(t *testing.T) {
+// TestEffectiveVersion verifies that EffectiveVersion detects releases that are
+// not known yet, so that users do not mistake the output for that of their
+// release.
+func TestEffectiveVersion(t *testing.T) {
 	for s, want := range map[string]string{
 		"": "", "1.27": "", "1.32": "", "1.32.0": "", "v1.32.1-distroless": "", "1.32.2": "1.32", "1.33": "1.32",
 		"v1.40.2": "1.32", "latest": "",
 	} {
-		if got, ok := TakenAs(s); got != want && ok || ok != (want != "") {
+		if got, ok := EffectiveVersion(s); got != want && ok || ok != (want != "") {
 			t.Errorf("%q: taken as %q, %v, want %q", s, got, ok, want)
 		}
 	}

@@ -83,7 +83,7 @@ func (h headerMap) Get(name string) (string, bool) { v, ok := h[name]; return v,
 func TestFiltersSelectRecords(t *testing.T) {
 	records := []telemetry.Record{
 		{
-			Path: "/ok", ResponseCode: 200, Duration: telemetry.Took(time.Second),
+			Path: "/ok", ResponseCode: 200, Duration: telemetry.MillisOf(time.Second),
 			RequestHeaders: headerMap{"x-team": "blue"},
 		},
 		{Path: "/nr", ResponseCode: 404, Flags: telemetry.FlagsOf(telemetry.FlagNoRouteFound)},

@@ -117,7 +117,7 @@ func (o *alsStream) send(ctx context.Context, batch []proto.Message) error {
 	}
 	if o.stream == nil {
 		if err := o.open(ctx); err != nil {
-			return &delivery.Later{Err: err}
+			return &delivery.RetryableError{Err: err}
 		}
 		m.Identifier = &alsv3.StreamAccessLogsMessage_Identifier{Node: o.node, LogName: o.logName}
 	}
@@ -139,7 +139,7 @@ func (o *alsStream) send(ctx context.Context, batch []proto.Message) error {
 	if !stop() {
 		o.abort()
 		o.conn.Renew()
-		return &delivery.Later{Err: ctx.Err()}
+		return &delivery.RetryableError{Err: ctx.Err()}
 	}
 	// The batch was not sent because the stream had ended. The receiving
 	// goroutine is about to deliver the status.
@@ -154,7 +154,7 @@ func (o *alsStream) send(ctx context.Context, batch []proto.Message) error {
 		if err != nil {
 			return err
 		}
-		return &delivery.Later{Err: errStreamClosed}
+		return &delivery.RetryableError{Err: errStreamClosed}
 	}
 	return nil
 }

@@ -170,7 +170,7 @@ func (s *Services) newQueue(cluster string, timeout time.Duration, flush *durati
 		Message: delivery.Load{Items: math.MaxInt, Bytes: maxMessageBytes},
 		Flush:   cmp.Or(max(flush.AsDuration(), 0), defaultFlushInterval), Idle: s.opts.Idle, Timeout: timeout,
 		Keep: s.opts.Keep, Counts: &s.counts,
-		Losses: delivery.Losses{
+		Losses: delivery.LossLogger{
 			Log: s.opts.Log.With("service", clusterHost(cluster)), What: "log entries", Where: "the log service",
 		},
 	})

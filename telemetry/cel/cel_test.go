@@ -78,7 +78,7 @@ func sampleRecords(t testing.TB) map[string]*telemetry.Record {
 		"empty": {},
 		"get": {
 			Start:    time.Date(2026, 11, 23, 9, 5, 7, 42123456, time.UTC),
-			Duration: telemetry.Took(12500 * time.Microsecond),
+			Duration: telemetry.MillisOf(12500 * time.Microsecond),
 			Protocol: telemetry.HTTP11, Method: "GET", Path: "/reviews/1?full=1&b=2",
 			Authority: "reviews:8000", Scheme: "http",
 			RequestHeaders:   headerList{{":method", "GET"}, {"user-agent", "curl/8.5.0"}, {"x-team", "blue,green"}},
@@ -118,7 +118,7 @@ func sampleRecords(t testing.TB) map[string]*telemetry.Record {
 		},
 		"tls": {
 			ResponseCode: 200, UpstreamHost: "10.244.1.7:8443", ResponseTrailers: headerList{{"grpc-status", "5"}},
-			Link: &telemetry.Link{
+			Link: &telemetry.UpstreamConn{
 				TLS: &telemetry.TLS{
 					State: &tls.ConnectionState{Version: tls.VersionTLS13, PeerCertificates: []*x509.Certificate{
 						{

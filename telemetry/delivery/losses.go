@@ -10,11 +10,11 @@ import (
 // easy to find afterward.
 const Quiet = time.Minute
 
-// Losses logs the delivery problems of one collector. It logs when a batch has
-// to be retried, when items are lost, once per [Quiet] interval while losses
-// continue, and when the collector recovers. It is not safe for concurrent use;
-// only the queue's goroutine calls its methods.
-type Losses struct {
+// LossLogger logs the delivery problems of one collector. It logs when a batch
+// has to be retried, when items are lost, once per [Quiet] interval while
+// losses continue, and when the collector recovers. It is not safe for
+// concurrent use; only the queue's goroutine calls its methods.
+type LossLogger struct {
 	// Log is the destination of the messages. Its attributes should identify
 	// the collector.
 	Log *slog.Logger
@@ -32,18 +32,18 @@ type Losses struct {
 // Waits records that a batch has to be retried because of err. It logs a
 // warning unless the problem has already been reported or the last such warning
 // is less than [Quiet] old.
-func (l *Losses) Waits(err error) {
+func (l *LossLogger) Waits(err error) {
 	if now := time.Now(); !l.failing && now.Sub(l.lastRetryLog) >= Quiet {
 		l.Log.Warn("failed to send "+l.What+" to "+l.Where+"; retrying", "error", err)
 		l.lastRetryLog, l.failing = now, true
 	}
 }
 
-// Add records that n items were lost because of err. [Losses.Tell] or
-// [Losses.End] logs the loss later. If n is 0 and err is non-nil, err is a
+// Add records that n items were lost because of err. [LossLogger.Tell] or
+// [LossLogger.End] logs the loss later. If n is 0 and err is non-nil, err is a
 // warning from a collector that accepted every item (see [Rejected]), and Add
 // logs it at most once per [Quiet] interval.
-func (l *Losses) Add(n uint64, err error) {
+func (l *LossLogger) Add(n uint64, err error) {
 	if n > 0 {
 		l.lostCount, l.lastErr = l.lostCount+n, err
 	} else if now := time.Now(); err != nil && now.Sub(l.lastWarningLog) >= Quiet {
@@ -56,7 +56,7 @@ func (l *Losses) Add(n uint64, err error) {
 // old. accepted reports whether the collector has just accepted a batch. If so,
 // and no losses are pending, Tell logs that the collector has recovered from a
 // previously logged problem.
-func (l *Losses) Tell(accepted bool) {
+func (l *LossLogger) Tell(accepted bool) {
 	switch {
 	case l.lostCount > 0 && time.Since(l.lastLossLog) >= Quiet:
 		l.End()
@@ -68,7 +68,7 @@ func (l *Losses) Tell(accepted bool) {
 
 // End immediately logs the items lost since the last message, if any. A queue
 // calls it before its goroutine exits. l remains usable afterward.
-func (l *Losses) End() {
+func (l *LossLogger) End() {
 	if l.lostCount > 0 {
 		l.Log.Warn("dropped "+l.What+" that could not be delivered to "+l.Where, "error", l.lastErr,
 			"lost", l.lostCount)

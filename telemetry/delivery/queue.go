@@ -50,7 +50,7 @@ type QueueOptions[T any] struct {
 	// Counts receives the queue's delivery counters. It may be nil.
 	Counts *Counts
 	// Losses logs the queue's delivery problems. Its Log field must not be nil.
-	Losses Losses
+	Losses LossLogger
 }
 
 // Counts counts the items put into one or more queues, by delivery outcome.
@@ -77,7 +77,7 @@ type Queue[T any] struct {
 	spare           []queuedItem[T] // reusable storage for the next pending
 	pendingLoad     Load            // the items in pending
 	totalLoad       Load            // the items pending or being sent
-	unreportedDrops uint64          // drops not yet passed to Losses
+	unreportedDrops uint64          // drops not yet passed to LossLogger
 	running         bool
 	closed          bool
 	cancelSend      context.CancelFunc // aborts the send in progress

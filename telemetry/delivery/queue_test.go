@@ -29,7 +29,7 @@ func newStringQueue(
 		Send: send, Close: func() {}, Size: func(s string) int { return len(s) }, Buffer: buffer, Batch: batch,
 		Message: message,
 		Flush:   time.Second, Idle: time.Minute, Timeout: time.Hour, Keep: time.Second, Counts: counts,
-		Losses: Losses{Log: slog.New(slog.NewTextHandler(log, nil)), What: "spans", Where: "the trace collector"},
+		Losses: LossLogger{Log: slog.New(slog.NewTextHandler(log, nil)), What: "spans", Where: "the trace collector"},
 	})
 }
 
@@ -45,8 +45,8 @@ func TestBufferIsReleasedForEveryOutcome(t *testing.T) {
 		"refused":                         {errors.New("no"), countsSnapshot{failed: 5}},
 		"taken, with a warning":           {&Rejected{Why: "old"}, countsSnapshot{sent: 5}},
 		"taken, but for what is in it":    {&Rejected{Items: 1}, countsSnapshot{failed: 5, rejected: 5}},
-		"not taken until it was too old":  {&Later{Err: errBusy}, countsSnapshot{failed: 5}},
-		"not taken, and not for an hour":  {&Later{Err: errBusy, After: time.Hour}, countsSnapshot{failed: 5}},
+		"not taken until it was too old":  {&RetryableError{Err: errBusy}, countsSnapshot{failed: 5}},
+		"not taken, and not for an hour":  {&RetryableError{Err: errBusy, After: time.Hour}, countsSnapshot{failed: 5}},
 		"given up since the process ends": {context.Canceled, countsSnapshot{failed: 5}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -123,7 +123,7 @@ func TestIdleQueueStopsAndRestarts(t *testing.T) {
 			Send:  func(_ context.Context, batch []int) error { sent += len(batch); return nil },
 			Close: func() { closed++ }, Size: func(int) int { return 1 },
 			Buffer: any, Batch: any, Message: any, Flush: time.Second, Idle: time.Minute, Timeout: time.Second,
-			Losses: Losses{Log: slog.New(slog.DiscardHandler)},
+			Losses: LossLogger{Log: slog.New(slog.DiscardHandler)},
 		})
 		for i := range 3 {
 			q.Put(i)

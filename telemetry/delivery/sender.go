@@ -26,17 +26,17 @@ const (
 	LongestTimeout = time.Minute
 )
 
-// Later is a retryable delivery error. It means that the collector is
-// unreachable or busy and may accept the same batch later.
-type Later struct {
+// A RetryableError means that the collector is unreachable or busy and may
+// accept the same batch later.
+type RetryableError struct {
 	Err error
 	// After is the retry delay that the collector requested, or 0 if it
 	// requested none.
 	After time.Duration
 }
 
-func (l *Later) Error() string { return l.Err.Error() }
-func (l *Later) Unwrap() error { return l.Err }
+func (e *RetryableError) Error() string { return e.Err.Error() }
+func (e *RetryableError) Unwrap() error { return e.Err }
 
 // Rejected is the error for a batch that the collector accepted only in part
 // (partial_success in OTLP). The batch is not retried, because the result would
@@ -71,7 +71,7 @@ type Sender struct {
 
 // Send calls attempt until it succeeds or fails permanently, ctx is done, or
 // the batch is older than s.Keep. An attempt is retried if it times out or
-// returns a [Later] error. since is the time at which the newest item in the
+// returns a [RetryableError]. since is the time at which the newest item in the
 // batch was queued.
 //
 // Send always makes at least one attempt, however old the batch is. It returns
@@ -83,7 +83,7 @@ func (s *Sender) Send(ctx context.Context, since time.Time, attempt func(context
 	}
 	for pause := FirstPause; ; pause = min(2*pause, LongestPause) {
 		err := s.attemptOnce(ctx, attempt)
-		var later *Later
+		var later *RetryableError
 		if ctx.Err() != nil || !errors.As(err, &later) {
 			return err
 		}
@@ -104,8 +104,8 @@ func (s *Sender) Send(ctx context.Context, since time.Time, attempt func(context
 	}
 }
 
-// attemptOnce calls attempt with the current timeout, and returns a [Later]
-// error if the call times out.
+// attemptOnce calls attempt with the current timeout, and returns a
+// [RetryableError] error if the call times out.
 //
 // A collector that timed out may still have received the batch, so one that is
 // merely slow would receive every batch repeatedly. To avoid that, the timeout
@@ -122,7 +122,7 @@ func (s *Sender) attemptOnce(ctx context.Context, attempt func(context.Context) 
 	switch {
 	case err != nil && limited.Err() != nil:
 		s.currentTimeout = max(s.Timeout, min(2*s.currentTimeout, LongestTimeout))
-		return &Later{Err: err}
+		return &RetryableError{Err: err}
 	case err == nil && time.Since(begun) < s.Timeout/2:
 		s.currentTimeout = s.Timeout
 	}

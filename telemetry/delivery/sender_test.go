@@ -48,7 +48,7 @@ func TestBatchWaitsForCollector(t *testing.T) {
 			began = time.Now()
 		}
 		if time.Since(began) < downtime {
-			return &Later{Err: errBusy}
+			return &RetryableError{Err: errBusy}
 		}
 		return nil
 	}, func(t *testing.T, c *scriptedCollector, err error) {
@@ -70,7 +70,7 @@ func TestBatchWaitsForCollector(t *testing.T) {
 // TestExpiredBatchIsAbandoned verifies that retries stop after Keep, and that a
 // batch that has already expired in the queue gets exactly one attempt.
 func TestExpiredBatchIsAbandoned(t *testing.T) {
-	busy := func(context.Context, int) error { return &Later{Err: errBusy} }
+	busy := func(context.Context, int) error { return &RetryableError{Err: errBusy} }
 	sendOneBatch(t, &Sender{Timeout: time.Second}, busy, func(t *testing.T, c *scriptedCollector, err error) {
 		if took := time.Since(c.start); !errors.Is(err, errBusy) || took != Keep {
 			t.Errorf("given up after %v, error %v", took, err)
@@ -90,7 +90,7 @@ func TestSenderRespectsRetryAfter(t *testing.T) {
 	for after, attempts := range map[time.Duration]int{time.Minute: 2, time.Hour: 1} {
 		sendOneBatch(t, &Sender{Timeout: time.Second}, func(_ context.Context, n int) error {
 			if n == 1 {
-				return &Later{Err: errBusy, After: after}
+				return &RetryableError{Err: errBusy, After: after}
 			}
 			return nil
 		}, func(t *testing.T, c *scriptedCollector, err error) {
@@ -151,7 +151,7 @@ func TestSendReturnsWhenContextEnds(t *testing.T) {
 				case <-time.After(response):
 				case <-ctx.Done():
 				}
-				return &Later{Err: errBusy, After: time.Minute}
+				return &RetryableError{Err: errBusy, After: time.Minute}
 			})
 			if took := time.Since(began); !errors.Is(err, errBusy) || took != 10*time.Second {
 				t.Errorf("ended after %v, error %v", took, err)

@@ -5,9 +5,8 @@
 // A [Failure] is plain data: a [Cause] from a fixed set, plus the objects,
 // names and times involved. Package waypoint/diagnosis builds it after a
 // request has failed and stores it in the request's record. Only
-// [Failure.Reason] and [Failure.LookAt] turn it into messages, so the log,
-// spans, "waypoint top" and docs/guides/troubleshooting.md all use the same
-// wording.
+// [Failure.Reason] and [Failure.Hint] turn it into messages, so the log, spans,
+// "waypoint top" and docs/guides/troubleshooting.md all use the same wording.
 //
 // Strings supplied by clients and endpoints are truncated and contain no
 // control characters. A policy denial is not a failure; see telemetry.Authz.

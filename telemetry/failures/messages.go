@@ -13,9 +13,9 @@ func (f *Failure) Reason() string {
 	return reason
 }
 
-// LookAt returns a troubleshooting hint: one or more full sentences that name
-// the things to check or change.
-func (f *Failure) LookAt() string {
+// Hint returns a troubleshooting hint: one or more full sentences that name the
+// things to check or change.
+func (f *Failure) Hint() string {
 	_, hint := f.explain()
 	return hint
 }

@@ -67,7 +67,7 @@ func TestTroubleshootingDocMatchesMessages(t *testing.T) {
 func loggedMessagesByCause(t *testing.T) map[string]string {
 	all := map[string]string{}
 	for c, f := range exampleFailures() {
-		all[c.String()] = formatMessageBlock(f.Reason(), f.LookAt())
+		all[c.String()] = formatMessageBlock(f.Reason(), f.Hint())
 	}
 	fixtures, err := filepath.Glob("../../e2e/fake/testdata/failure-*.txt")
 	if err != nil || len(fixtures) == 0 {

@@ -26,7 +26,7 @@ func durationOperator(get func(*record) telemetry.Millis, unit time.Duration) op
 
 // sinceStartOperator returns an operator that prints the milliseconds from the
 // start of the request to the moment that get selects.
-func sinceStartOperator(get func(*telemetry.Timing) telemetry.Moment) operator {
+func sinceStartOperator(get func(*telemetry.Timing) telemetry.RelativeTime) operator {
 	return millisOperator(func(r *record) telemetry.Millis { return get(&r.Timing).SinceStart() })
 }
 

@@ -55,7 +55,7 @@ var sampleRecords = map[string]*telemetry.Record{
 	"empty": {},
 	"get": {
 		Start:    time.Date(2026, 11, 23, 9, 5, 7, 42123456, time.UTC),
-		Duration: telemetry.Took(12900 * time.Microsecond), UpstreamServiceTime: telemetry.Took(11 * time.Millisecond),
+		Duration: telemetry.MillisOf(12900 * time.Microsecond), UpstreamServiceTime: telemetry.MillisOf(11 * time.Millisecond),
 		Protocol: telemetry.HTTP11, Method: "GET", Path: "/reviews/1?full=1", Authority: "reviews:8000", Scheme: "http",
 		RequestHeaders:   headerMap{"user-agent": "curl/8.5.0", "x-empty": ""},
 		ResponseHeaders:  headerMap{"content-type": "application/json"},
@@ -66,7 +66,7 @@ var sampleRecords = map[string]*telemetry.Record{
 		DownstreamLocal:  netip.MustParseAddrPort("10.96.0.10:8000"),
 		UpstreamHost:     "envoy://connect_originate/10.244.1.7:8000",
 		UpstreamAddress:  netip.MustParseAddrPort("10.244.1.7:8000"),
-		Link:             &telemetry.Link{ID: 7, LocalText: "envoy://internal_client_address/"},
+		Link:             &telemetry.UpstreamConn{ID: 7, LocalText: "envoy://internal_client_address/"},
 		UpstreamCluster:  "inbound-vip|8000|http|reviews.default.svc.cluster.local", RouteName: "default",
 		PeerPrincipal: "spiffe://cluster.local/ns/default/sa/curl",
 		Source:        &telemetry.Peer{Workload: "curl"},

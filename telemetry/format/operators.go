@@ -248,13 +248,13 @@ var noArgOperators = map[string]operator{
 	"BYTES_RECEIVED": numberOperator(func(r *record) uint64 { return r.BytesReceived }),
 	"BYTES_SENT":     numberOperator(func(r *record) uint64 { return r.BytesSent }),
 	"DURATION":       millisOperator(func(r *record) telemetry.Millis { return r.Duration }),
-	"REQUEST_DURATION": sinceStartOperator(func(t *telemetry.Timing) telemetry.Moment {
+	"REQUEST_DURATION": sinceStartOperator(func(t *telemetry.Timing) telemetry.RelativeTime {
 		return t.DownstreamLastRx
 	}),
-	"REQUEST_TX_DURATION": sinceStartOperator(func(t *telemetry.Timing) telemetry.Moment {
+	"REQUEST_TX_DURATION": sinceStartOperator(func(t *telemetry.Timing) telemetry.RelativeTime {
 		return t.UpstreamLastTx
 	}),
-	"RESPONSE_DURATION": sinceStartOperator(func(t *telemetry.Timing) telemetry.Moment {
+	"RESPONSE_DURATION": sinceStartOperator(func(t *telemetry.Timing) telemetry.RelativeTime {
 		return t.UpstreamFirstRx
 	}),
 	"RESPONSE_TX_DURATION": millisOperator(func(r *record) telemetry.Millis {

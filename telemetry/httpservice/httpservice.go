@@ -4,8 +4,8 @@
 // and [Remote] connect to a collector that uses gRPC.
 //
 // If the collector is unreachable or responds with 429, 502, 503 or 504,
-// sending fails with a [delivery.Later] error, and the caller's queue retries
-// the batch. Envoy drops such a batch.
+// sending fails with a [delivery.RetryableError], and the caller's queue
+// retries the batch. Envoy drops such a batch.
 package httpservice
 
 import (
@@ -209,8 +209,8 @@ const maxResponseBytes = 64 << 10
 // Send posts body to the collector once and returns up to 64 KiB of the
 // response body. The request is limited by ctx only; c.Timeout does not apply.
 //
-// Send returns a [delivery.Later] error if the request fails, the response is
-// truncated, or the status is 429, 502, 503 or 504. Any other status outside
+// Send returns a [delivery.RetryableError] if the request fails, the response
+// is truncated, or the status is 429, 502, 503 or 504. Any other status outside
 // 2xx is a permanent error.
 func (c *Client) Send(ctx context.Context, contentType string, body []byte) (response []byte, err error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, c.URL, bytes.NewReader(body))
@@ -221,7 +221,7 @@ func (c *Client) Send(ctx context.Context, contentType string, body []byte) (res
 	req.Header.Set("Content-Type", contentType)
 	resp, err := c.httpClient.Do(req)
 	if err != nil {
-		return nil, &delivery.Later{Err: err}
+		return nil, &delivery.RetryableError{Err: err}
 	}
 	// The needed data has been read.
 	defer func() { _ = resp.Body.Close() }()
@@ -229,14 +229,14 @@ func (c *Client) Send(ctx context.Context, contentType string, body []byte) (res
 	response, err = io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))
 	if resp.StatusCode >= 200 && resp.StatusCode <= 299 {
 		if err != nil {
-			return nil, &delivery.Later{Err: fmt.Errorf("the collector's response is truncated: %w", err)}
+			return nil, &delivery.RetryableError{Err: fmt.Errorf("the collector's response is truncated: %w", err)}
 		}
 		return response, nil
 	}
 	err = fmt.Errorf("collector responded with %s", resp.Status)
 	switch resp.StatusCode {
 	case http.StatusTooManyRequests, http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
-		return nil, &delivery.Later{Err: err, After: parseRetryAfter(resp.Header.Get("Retry-After"))}
+		return nil, &delivery.RetryableError{Err: err, After: parseRetryAfter(resp.Header.Get("Retry-After"))}
 	}
 	return nil, err
 }

@@ -38,7 +38,7 @@ var (
 
 func httpRecord() telemetry.Record {
 	return telemetry.Record{
-		Start: testStartTime, Duration: telemetry.Took(12 * time.Millisecond), Protocol: telemetry.HTTP11,
+		Start: testStartTime, Duration: telemetry.MillisOf(12 * time.Millisecond), Protocol: telemetry.HTTP11,
 		ResponseCode:      200,
 		WireBytesReceived: 180, WireBytesSent: 1200, Source: productpagePeer, Destination: reviewsPeer,
 		Service:         reviewsService,
@@ -79,7 +79,7 @@ func TestMetricsMatchGoldenFile(t *testing.T) {
 	c.ObserveHTTP(&r)
 
 	r = httpRecord() // denied; nothing was sent upstream
-	r.ResponseCode, r.Destination, r.Duration = 403, nil, telemetry.Took(0)
+	r.ResponseCode, r.Destination, r.Duration = 403, nil, telemetry.MillisOf(0)
 	c.ObserveHTTP(&r)
 
 	r = httpRecord() // upstream connection failure

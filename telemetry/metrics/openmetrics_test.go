@@ -34,7 +34,7 @@ func TestExemplarsLinkToSampledTraces(t *testing.T) {
 	c := mustNewChain(t, r.Mesh, waypointStatsConfig)
 	observe := func(d time.Duration, trace string, sampled bool) {
 		x := httpRecord()
-		x.Duration, x.TraceID, x.Sampled = telemetry.Took(d), trace, sampled
+		x.Duration, x.TraceID, x.Sampled = telemetry.MillisOf(d), trace, sampled
 		c.ObserveHTTP(&x)
 	}
 	observe(12*time.Millisecond, "aaaa", true)
@@ -142,7 +142,7 @@ func TestExemplarsAreBounded(t *testing.T) {
 		for _, d := range defaultBucketBounds {
 			x := httpRecord()
 			x.ResponseCode, x.TraceID, x.Sampled, x.Duration = i, "aaaa", true,
-				telemetry.Took(time.Duration(d*float64(time.Millisecond)))
+				telemetry.MillisOf(time.Duration(d*float64(time.Millisecond)))
 			c.ObserveHTTP(&x)
 		}
 	}

@@ -30,7 +30,7 @@ func TestRoutesCountOnlyWhileWatched(t *testing.T) {
 	r := &Routes{}
 	request := func(code int, d time.Duration, change ...func(*telemetry.Record)) {
 		x := telemetry.Record{Protocol: telemetry.HTTP11, ResponseCode: code, RouteName: "cart.0",
-			Duration:        telemetry.Took(d),
+			Duration:        telemetry.MillisOf(d),
 			Service:         &telemetry.Service{Host: "cart.shop.svc.cluster.local"},
 			DownstreamLocal: netip.MustParseAddrPort("10.0.0.1:80")}
 		for _, c := range change {

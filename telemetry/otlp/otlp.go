@@ -2,7 +2,7 @@
 // gRPC or HTTP. It classifies each result according to the sections "OTLP/gRPC
 // Response" and "OTLP/HTTP Response" of the OTLP specification:
 //   - nil: the batch was accepted.
-//   - [delivery.Later]: the batch should be retried.
+//   - [delivery.RetryableError]: the batch should be retried.
 //   - [delivery.Rejected]: the batch was accepted in part, or with a warning.
 //   - Any other error: the batch was rejected permanently.
 package otlp
@@ -27,9 +27,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/httpservice"
 )
 
-// A Way is a transport for OTLP export requests. It is implemented by
-// [Collector], [GRPC] and [HTTP].
-type Way interface {
+// A Transport sends OTLP export requests. It is implemented by [Collector],
+// [GRPC] and [HTTP].
+type Transport interface {
 	// export sends request once and decodes the reply into response. method is
 	// the full gRPC method name.
 	export(ctx context.Context, method string, request, response proto.Message) error
@@ -43,7 +43,7 @@ type Collector struct {
 	// new one.
 	Close func()
 
-	getTransport func() (Way, error)
+	getTransport func() (Transport, error)
 }
 
 // New returns a Collector that uses h if it is non-nil, and g otherwise. An
@@ -56,7 +56,7 @@ func New(g *corev3.GrpcService, h *corev3.HttpService, o httpservice.Options) (*
 		}
 		return &Collector{
 			Timeout: client.Timeout, Close: client.Close,
-			getTransport: func() (Way, error) { return HTTP{client}, nil },
+			getTransport: func() (Transport, error) { return HTTP{client}, nil },
 		}, nil
 	}
 	if g == nil {
@@ -66,13 +66,13 @@ func New(g *corev3.GrpcService, h *corev3.HttpService, o httpservice.Options) (*
 	if err != nil {
 		return nil, fmt.Errorf("grpc_service: %w", err)
 	}
-	return &Collector{Timeout: remote.Timeout, Close: remote.Close, getTransport: func() (Way, error) {
+	return &Collector{Timeout: remote.Timeout, Close: remote.Close, getTransport: func() (Transport, error) {
 		conn, err := remote.Conn()
 		return GRPC{conn, remote.Headers}, err
 	}}, nil
 }
 
-// export implements [Way].
+// export implements [Transport].
 func (c *Collector) export(ctx context.Context, method string, request, response proto.Message) error {
 	transport, err := c.getTransport()
 	if err != nil {
@@ -83,7 +83,7 @@ func (c *Collector) export(ctx context.Context, method string, request, response
 
 // Logs makes one attempt to export the log records in request. See the package
 // documentation for the meaning of the error.
-func Logs(ctx context.Context, transport Way, request *logspb.ExportLogsServiceRequest) error {
+func Logs(ctx context.Context, transport Transport, request *logspb.ExportLogsServiceRequest) error {
 	response := &logspb.ExportLogsServiceResponse{}
 	if err := transport.export(ctx, logspb.LogsService_Export_FullMethodName, request, response); err != nil {
 		return err
@@ -94,7 +94,7 @@ func Logs(ctx context.Context, transport Way, request *logspb.ExportLogsServiceR
 
 // Traces makes one attempt to export the spans in request. See the package
 // documentation for the meaning of the error.
-func Traces(ctx context.Context, transport Way, request *tracepb.ExportTraceServiceRequest) error {
+func Traces(ctx context.Context, transport Transport, request *tracepb.ExportTraceServiceRequest) error {
 	response := &tracepb.ExportTraceServiceResponse{}
 	if err := transport.export(ctx, tracepb.TraceService_Export_FullMethodName, request, response); err != nil {
 		return err
@@ -123,7 +123,7 @@ func (g GRPC) export(ctx context.Context, method string, request, response proto
 		g.Conn.Renew()
 	}
 	if after, retry := retryDelay(err); retry {
-		return &delivery.Later{Err: err, After: after}
+		return &delivery.RetryableError{Err: err, After: after}
 	}
 	return err
 }

@@ -89,7 +89,7 @@ func (t traceService) Export(
 	return t.traceResponse(), t.grpcErr
 }
 
-func newGRPCTransport(t *testing.T, c *fakeCollector) Way {
+func newGRPCTransport(t *testing.T, c *fakeCollector) Transport {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -108,7 +108,7 @@ func newGRPCTransport(t *testing.T, c *fakeCollector) Way {
 	return GRPC{Conn: conn, Headers: metadata.MD{}}
 }
 
-func newHTTPTransport(t *testing.T, c *fakeCollector, path string) Way {
+func newHTTPTransport(t *testing.T, c *fakeCollector, path string) Transport {
 	t.Helper()
 	s := httptest.NewServer(c)
 	t.Cleanup(s.Close)
@@ -128,7 +128,7 @@ func dialerTo(addr string) httpservice.Dialer {
 // describeOutcome returns a short description of the delivery outcome that err
 // represents.
 func describeOutcome(err error) string {
-	var later *delivery.Later
+	var later *delivery.RetryableError
 	var rejected *delivery.Rejected
 	switch {
 	case err == nil:
@@ -203,7 +203,7 @@ func TestRetryableHTTPStatuses(t *testing.T) {
 		}
 	}
 	c.httpStatus, c.retryAfter = 503, soon
-	var later *delivery.Later
+	var later *delivery.RetryableError
 	if err := Logs(t.Context(), transport, &logspb.ExportLogsServiceRequest{}); !errors.As(err, &later) ||
 		later.After < 20*time.Second || later.After > 30*time.Second {
 		t.Errorf("Retry-After %s: %v", soon, later)

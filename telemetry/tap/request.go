@@ -89,7 +89,7 @@ func newRequest(r *telemetry.Record) *Request {
 		}
 	}
 	if f := r.Failure; f != nil {
-		out.Cause, out.Reason, out.LookAt = f.Cause.String(), f.Reason(), f.LookAt()
+		out.Cause, out.Reason, out.LookAt = f.Cause.String(), f.Reason(), f.Hint()
 	}
 	return out
 }

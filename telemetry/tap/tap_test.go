@@ -13,7 +13,7 @@ import (
 
 func newRecord(change func(*telemetry.Record)) *telemetry.Record {
 	r := &telemetry.Record{
-		Start: time.Unix(1, 0), Duration: telemetry.Took(1500 * time.Microsecond), Protocol: telemetry.HTTP11,
+		Start: time.Unix(1, 0), Duration: telemetry.MillisOf(1500 * time.Microsecond), Protocol: telemetry.HTTP11,
 		Method: "GET", Path: "/cart/7", Authority: "cart",
 		PeerPrincipal:   "spiffe://cluster.local/ns/web/sa/front",
 		DownstreamLocal: netip.MustParseAddrPort("10.96.0.7:80"),

@@ -18,15 +18,15 @@ type spanEvent struct {
 // configured as verbose.
 var verboseEvents = [...]struct {
 	name string
-	get  func(*telemetry.Timing) telemetry.Moment
+	get  func(*telemetry.Timing) telemetry.RelativeTime
 }{
-	{"last_downstream_rx_byte_received", func(t *telemetry.Timing) telemetry.Moment { return t.DownstreamLastRx }},
-	{"first_upstream_tx_byte_sent", func(t *telemetry.Timing) telemetry.Moment { return t.UpstreamFirstTx }},
-	{"last_upstream_tx_byte_sent", func(t *telemetry.Timing) telemetry.Moment { return t.UpstreamLastTx }},
-	{"first_upstream_rx_byte_received", func(t *telemetry.Timing) telemetry.Moment { return t.UpstreamFirstRx }},
-	{"last_upstream_rx_byte_received", func(t *telemetry.Timing) telemetry.Moment { return t.UpstreamLastRx }},
-	{"first_downstream_tx_byte_sent", func(t *telemetry.Timing) telemetry.Moment { return t.DownstreamFirstTx }},
-	{"last_downstream_tx_byte_sent", func(t *telemetry.Timing) telemetry.Moment { return t.DownstreamLastTx }},
+	{"last_downstream_rx_byte_received", func(t *telemetry.Timing) telemetry.RelativeTime { return t.DownstreamLastRx }},
+	{"first_upstream_tx_byte_sent", func(t *telemetry.Timing) telemetry.RelativeTime { return t.UpstreamFirstTx }},
+	{"last_upstream_tx_byte_sent", func(t *telemetry.Timing) telemetry.RelativeTime { return t.UpstreamLastTx }},
+	{"first_upstream_rx_byte_received", func(t *telemetry.Timing) telemetry.RelativeTime { return t.UpstreamFirstRx }},
+	{"last_upstream_rx_byte_received", func(t *telemetry.Timing) telemetry.RelativeTime { return t.UpstreamLastRx }},
+	{"first_downstream_tx_byte_sent", func(t *telemetry.Timing) telemetry.RelativeTime { return t.DownstreamFirstTx }},
+	{"last_downstream_tx_byte_sent", func(t *telemetry.Timing) telemetry.RelativeTime { return t.DownstreamLastTx }},
 }
 
 // buildSpanEvents returns one event for each known phase of the request r. If

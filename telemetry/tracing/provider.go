@@ -110,7 +110,7 @@ func newSpanQueue(out *exporter, size int, counts *delivery.Counts, log *slog.Lo
 		Buffer: delivery.Load{Items: size, Bytes: 16 << 20}, Batch: delivery.Load{Items: spanBatchSize, Bytes: 2 << 20},
 		Message: delivery.Load{Items: 500, Bytes: 2 << 20},
 		Flush:   time.Second, Idle: 5 * time.Minute, Counts: counts,
-		Losses: delivery.Losses{Log: log, What: "spans", Where: "the trace collector"},
+		Losses: delivery.LossLogger{Log: log, What: "spans", Where: "the trace collector"},
 	})
 }
 

@@ -85,7 +85,7 @@ func (t *Tracer) buildTags(r *telemetry.Record) (tags []spanTag, failed bool) {
 	if r.Failure != nil { // not in Envoy; see telemetry.FailureNamespace
 		add("failure.cause", r.Failure.Cause.String())
 		add("failure.reason", r.Failure.Reason())
-		add("failure.look_at", r.Failure.LookAt())
+		add("failure.look_at", r.Failure.Hint())
 	}
 	const errorTag, yes = "error", "true"
 	failed = r.ResponseCode >= 500

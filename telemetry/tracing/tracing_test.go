@@ -110,7 +110,7 @@ func (dryRunMetadata) Lookup(s telemetry.MetadataSource, namespace string, path 
 
 func sampleRecord() *telemetry.Record {
 	return &telemetry.Record{
-		Start: time.Now().Add(-time.Second), Duration: telemetry.Took(15 * time.Millisecond),
+		Start: time.Now().Add(-time.Second), Duration: telemetry.MillisOf(15 * time.Millisecond),
 		Protocol: telemetry.HTTP11,
 		Method:   "GET", Scheme: "http", Authority: "reviews:8000", Path: "/reviews/1", RequestID: testRequestID,
 		ResponseCode:   200,

@@ -48,7 +48,7 @@ type poolConn struct {
 	cfg           poolConfig
 	resets        resetTracker
 	pingState     pingState
-	link          *telemetry.Link
+	link          *telemetry.UpstreamConn
 }
 
 // maxResetDebt is the number by which reset streams may exceed completed
@@ -121,7 +121,7 @@ type poolConfig struct {
 	maxRequests   uint32
 	maxAge        time.Duration // 0 means no limit
 	onClose       func()
-	newLink       func(message.Conn) *telemetry.Link // nil if no telemetry link is needed
+	newLink       func(message.Conn) *telemetry.UpstreamConn // nil if no telemetry link is needed
 }
 
 // streamLimit returns how many concurrent streams a connection may carry. The
@@ -137,7 +137,7 @@ func newPool(m *Manager) *Pool { return &Pool{manager: m, groups: map[string]*co
 
 // tryOpen opens a stream on an existing connection for key. It returns nil if
 // no connection has capacity.
-func (p *Pool) tryOpen(key string) (*h2.Stream, *telemetry.Link) {
+func (p *Pool) tryOpen(key string) (*h2.Stream, *telemetry.UpstreamConn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if g := p.groups[key]; g != nil {
@@ -146,7 +146,7 @@ func (p *Pool) tryOpen(key string) (*h2.Stream, *telemetry.Link) {
 	return nil, nil
 }
 
-func (g *connGroup) tryOpenLocked() (*h2.Stream, *telemetry.Link) {
+func (g *connGroup) tryOpenLocked() (*h2.Stream, *telemetry.UpstreamConn) {
 	for _, c := range g.conns {
 		active := c.ActiveStreams()
 		if c.reachedMaxRequests() || active >= c.cfg.streamLimit() || c.pingState.isStalled() ||
@@ -164,7 +164,7 @@ func (g *connGroup) tryOpenLocked() (*h2.Stream, *telemetry.Link) {
 // fails if dial fails, ctx ends or the pool is closed.
 func (p *Pool) open(
 	ctx context.Context, key string, dial func(context.Context) (message.Conn, error), cfg poolConfig,
-) (*h2.Stream, *telemetry.Link, error) {
+) (*h2.Stream, *telemetry.UpstreamConn, error) {
 	for {
 		p.mu.Lock()
 		if p.closed {

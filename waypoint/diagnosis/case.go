@@ -49,7 +49,7 @@ type Case struct {
 	Host    *cluster.Host
 	// FirstAttemptStart is when the first attempt began, or 0 if the request
 	// was not retried. Record.Timing describes only the last attempt.
-	FirstAttemptStart telemetry.Moment
+	FirstAttemptStart telemetry.RelativeTime
 	// AwaitingUpload reports that the proxy was waiting for more of the request
 	// body.
 	AwaitingUpload bool

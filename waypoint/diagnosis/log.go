@@ -121,7 +121,7 @@ type LogEntry struct {
 
 func newLogEntry(r *telemetry.Record, f *failures.Failure) *LogEntry {
 	l := &LogEntry{
-		Cause: f.Cause, Reason: f.Reason(), Hint: f.LookAt(), Host: failures.Clean(r.Authority),
+		Cause: f.Cause, Reason: f.Reason(), Hint: f.Hint(), Host: failures.Clean(r.Authority),
 		Source: failures.Clean(r.PeerPrincipal),
 		Status: r.ResponseCode, Flags: r.Flags.Words(), Service: f.Service.Host, Route: r.RouteName,
 		Cluster:   r.UpstreamCluster,

@@ -11,11 +11,11 @@ import (
 // TestTimeoutIsAttributedToSlowestPhase checks requests that the client
 // abandons after one second.
 func TestTimeoutIsAttributedToSlowestPhase(t *testing.T) {
-	at := func(ms time.Duration) telemetry.Moment { return telemetry.At(ms * time.Millisecond) }
+	at := func(ms time.Duration) telemetry.RelativeTime { return telemetry.At(ms * time.Millisecond) }
 	for _, tt := range []struct {
 		name                            string
 		delayed                         bool
-		firstAttempt, lastAttempt, sent telemetry.Moment
+		firstAttempt, lastAttempt, sent telemetry.RelativeTime
 		want                            failures.Phase
 	}{
 		{name: "still in the injected delay", delayed: true, want: failures.PhaseFaultDelay},
@@ -30,10 +30,10 @@ func TestTimeoutIsAttributedToSlowestPhase(t *testing.T) {
 		{name: "slow pod and a retry", firstAttempt: at(1), lastAttempt: at(800), sent: at(801)},
 		{name: "short delay, slow pod and a retry", delayed: true, firstAttempt: at(10), lastAttempt: at(800), sent: at(801)},
 	} {
-		r := &telemetry.Record{Protocol: telemetry.HTTP11, Duration: telemetry.Took(time.Second)}
+		r := &telemetry.Record{Protocol: telemetry.HTTP11, Duration: telemetry.MillisOf(time.Second)}
 		r.Timing.PoolWait, r.Timing.UpstreamFirstTx = tt.lastAttempt, tt.sent
 		if tt.delayed {
-			r.Flags = telemetry.FlagDelayInjected
+			r.Flags.Set(telemetry.FlagDelayInjected)
 		}
 		c := Case{Cause: failures.NoAnswer, Record: r, FirstAttemptStart: tt.firstAttempt}
 		if got := c.Failure().Phase; got != tt.want {
@@ -44,7 +44,7 @@ func TestTimeoutIsAttributedToSlowestPhase(t *testing.T) {
 
 func TestLateCloseIsNotKeepAliveRace(t *testing.T) {
 	for closedAfter, want := range map[time.Duration]bool{2 * time.Millisecond: true, 400 * time.Millisecond: false} {
-		r := &telemetry.Record{Protocol: telemetry.HTTP11, Duration: telemetry.Took(closedAfter)}
+		r := &telemetry.Record{Protocol: telemetry.HTTP11, Duration: telemetry.MillisOf(closedAfter)}
 		r.Timing.UpstreamFirstTx = telemetry.At(time.Millisecond)
 		c := Case{Cause: failures.EndpointReset, Record: r, ReusedConnection: true}
 		if got := c.Failure().ReusedConnection; got != want {

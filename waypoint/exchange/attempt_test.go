@@ -23,7 +23,7 @@ func TestRecordListsEarlierConnections(t *testing.T) {
 		},
 	}
 	a.recordEndpoint(&compiled.Endpoint{DisplayName: "first"})
-	a.rec.Link = &telemetry.Link{ID: 12}
+	a.rec.Link = &telemetry.UpstreamConn{ID: 12}
 	a.recordEndpoint(&compiled.Endpoint{DisplayName: "unreachable"})
 	a.recordEndpoint(&compiled.Endpoint{DisplayName: "last"})
 	if r := &a.rec; r.EarlierHosts != "first," || r.EarlierLinks != "12," || r.UpstreamHost != "last" || r.Link != nil {

@@ -30,7 +30,7 @@ type failureInfo struct {
 	poolLimit      string // the connection pool limit that was hit
 
 	// See the fields with the same names in [diagnosis.Case].
-	firstAttemptStart telemetry.Moment
+	firstAttemptStart telemetry.RelativeTime
 	reusedConnection  bool
 	redirectLoop      bool
 }

@@ -43,7 +43,7 @@ func formatNonZeroFields(v reflect.Value, skip ...string) (s string) {
 			continue
 		}
 		switch x := f.Interface().(type) {
-		case telemetry.Moment:
+		case telemetry.RelativeTime:
 			s += fmt.Sprintf(" %s=%v", name, x.Offset().Truncate(100*time.Millisecond))
 		case telemetry.Millis:
 			took, _ := x.Get()

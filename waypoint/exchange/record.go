@@ -104,7 +104,7 @@ func (e *exchange) finish() {
 		e.recordDestination(e.matchRoute())
 	}
 	duration := cmp.Or(e.responseDuration, time.Since(r.Start))
-	r.Duration = telemetry.Took(duration)
+	r.Duration = telemetry.MillisOf(duration)
 	if e.phase >= phaseSendingResponse {
 		r.Timing.DownstreamLastTx = telemetry.At(duration)
 	}

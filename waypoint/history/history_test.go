@@ -15,7 +15,7 @@ const cartChain = "inbound-vip|80|http|cart"
 
 func request(chain string, status int, duration time.Duration) *telemetry.Record {
 	return &telemetry.Record{
-		FilterChain: chain, Protocol: "HTTP/1.1", ResponseCode: status, Duration: telemetry.Took(duration),
+		FilterChain: chain, Protocol: "HTTP/1.1", ResponseCode: status, Duration: telemetry.MillisOf(duration),
 	}
 }
 
@@ -33,7 +33,7 @@ func TestPointsSummarizeEachStep(t *testing.T) {
 		denied.Authz.Verdict = &telemetry.Verdict{}
 		h.Observe(&handle, denied)
 		// TCP.
-		h.Observe(&handle, &telemetry.Record{FilterChain: cartChain, Duration: telemetry.Took(time.Hour)})
+		h.Observe(&handle, &telemetry.Record{FilterChain: cartChain, Duration: telemetry.MillisOf(time.Hour)})
 		time.Sleep(Step + time.Second)
 		h.MarkChange("inbound-vip|80|http/v2|cart")
 		h.MarkChange(cartChain)

@@ -14,7 +14,7 @@ import (
 // by name.
 const maxPartsPerRejection = 5
 
-// Behind implements [xdsclient.Partial]. It returns the parts of the
+// Behind implements [xdsclient.PartialHandler]. It returns the parts of the
 // configuration that
 //   - are being served from their last good version,
 //   - Envoy would also reject, or

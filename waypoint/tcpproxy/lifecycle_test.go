@@ -359,7 +359,7 @@ func TestSessionRecordAndReports(t *testing.T) {
 		m.checkState("bye<end>", "hello<end>", "after 3s -")
 		got, half := m.records[0], telemetry.At(time.Second/2)
 		want := telemetry.Record{
-			Start: got.Start, Duration: telemetry.Took(3 * time.Second), FilterChain: "chain", ConnectionID: 7,
+			Start: got.Start, Duration: telemetry.MillisOf(3 * time.Second), FilterChain: "chain", ConnectionID: 7,
 			DownstreamRemote: m.info.Remote, DownstreamLocal: m.info.Local,
 			Timing: telemetry.Timing{
 				TunnelStart: telemetry.Before(time.Second), PoolWait: telemetry.At(0), PoolReady: half,
@@ -370,7 +370,7 @@ func TestSessionRecordAndReports(t *testing.T) {
 			UpstreamCluster: "c", UpstreamClusterAlt: "short", Service: &telemetry.Service{Host: "db"}, Attempts: 1,
 			UpstreamHost: "pod1", UpstreamAddress: netip.MustParseAddrPort("10.0.0.1:80"),
 			Destination:   &telemetry.Peer{Name: "told"},
-			Link:          &telemetry.Link{ID: 1, LocalText: "envoy://internal_client_address/"},
+			Link:          &telemetry.UpstreamConn{ID: 1, LocalText: "envoy://internal_client_address/"},
 			BytesReceived: 5, WireBytesReceived: 5, UpstreamWireBytesSent: 5, BytesSent: 3, WireBytesSent: 3,
 			UpstreamWireBytesReceived: 3,
 		}

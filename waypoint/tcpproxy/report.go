@@ -95,7 +95,7 @@ func (s *Session) fillRecord(r *telemetry.Record) {
 	if r.Link != nil {
 		r.UpstreamWireBytesReceived, r.UpstreamWireBytesSent = r.BytesSent, r.BytesReceived
 	}
-	r.Duration = telemetry.Took(time.Since(r.Start))
+	r.Duration = telemetry.MillisOf(time.Since(r.Start))
 	if name := s.serverName.Load(); name != nil {
 		r.RequestedServerName = *name
 	}

@@ -79,7 +79,7 @@ func (k *serverFirstDetector) watch(s *Server, c *tunneledConn, chain *compiled.
 			return
 		}
 		k.setLastProbe(chain.Name, time.Now().Add(neverReprobe))
-		r.Duration = telemetry.Took(time.Since(now))
+		r.Duration = telemetry.MillisOf(time.Since(now))
 		s.FailureLog.Diagnose(&diagnosis.Case{Record: r, Cause: failures.ServerFirst})
 	})
 }

@@ -45,7 +45,7 @@ func (l *linter) checkMesh() {
 
 // reportPitfalls reports the pitfalls that package istio found while
 // determining which proxies enforce p.
-func (l *linter) reportPitfalls(p *policy, traps []istio.Trap) {
+func (l *linter) reportPitfalls(p *policy, traps []istio.Pitfall) {
 	for _, t := range traps {
 		field := "spec"
 		if t.Field != "" {

@@ -221,7 +221,7 @@ func (c *targetFlags) parseIstioVersion() (err error) {
 	if c.Version, err = istio.ParseVersion(c.istioVersion); err != nil {
 		return fmt.Errorf("--istio: %w", err)
 	}
-	if known, ok := istio.TakenAs(c.istioVersion); ok {
+	if known, ok := istio.EffectiveVersion(c.istioVersion); ok {
 		fmt.Fprintf(c.cmd.ErrOrStderr(), "note: istiod %s is newer than the supported versions; treating it as %s\n",
 			c.istioVersion, known)
 	}

@@ -214,7 +214,7 @@ func BenchmarkRequest(b *testing.B) {
 		}
 	})
 	x := New("GET", "/")
-	x.Record.ResponseCode, x.Record.Duration = 200, telemetry.Took(time.Millisecond)
+	x.Record.ResponseCode, x.Record.Duration = 200, telemetry.MillisOf(time.Millisecond)
 	b.ReportAllocs()
 	for b.Loop() {
 		for _, f := range chain.HTTP.Filters {

@@ -48,7 +48,7 @@ func TestRequestMetrics(t *testing.T) {
 	x := New("GET", "/")
 	f.Request(x)
 	x.Record.ResponseCode = 200
-	x.Record.Duration = telemetry.Took(time.Millisecond)
+	x.Record.Duration = telemetry.MillisOf(time.Millisecond)
 	f.(filter.Finisher).Finish(x)
 	expectSeries(t, m, "istio_requests_total 1", "istio_request_duration_milliseconds_count 1")
 	var b strings.Builder
@@ -67,7 +67,7 @@ func TestTCPSessionMetrics(t *testing.T) {
 	// A new Record each time.
 	at := func(id uint64, d time.Duration, received, sent uint64) *telemetry.Record {
 		return &telemetry.Record{
-			Start: start, ConnectionID: id, Duration: telemetry.Took(d), WireBytesReceived: received,
+			Start: start, ConnectionID: id, Duration: telemetry.MillisOf(d), WireBytesReceived: received,
 			WireBytesSent: sent,
 		}
 	}
@@ -102,7 +102,7 @@ func TestSessionWithoutInterval(t *testing.T) {
 	c := pluginConfig()
 	c.TcpReportingDuration = durationpb.New(0)
 	f := MustCompile(t, Network(m), "istio.stats", c).(*networkFilter)
-	r := telemetry.Record{Start: time.Now(), ConnectionID: 1, Duration: telemetry.Took(time.Hour), WireBytesReceived: 5}
+	r := telemetry.Record{Start: time.Now(), ConnectionID: 1, Duration: telemetry.MillisOf(time.Hour), WireBytesReceived: 5}
 	f.Report(&r, filter.SessionOpened)
 	f.Report(&r, filter.SessionOngoing)
 	expectSeries(t, m, "istio_tcp_received_bytes_total 0")

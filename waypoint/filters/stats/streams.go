@@ -203,7 +203,7 @@ func (t *streamTracker) reportStream(s *stream, now time.Time) {
 	case requests == s.requests && responses == s.responses:
 		return
 	}
-	s.labelRecord.Duration = telemetry.Took(now.Sub(s.labelRecord.Start))
+	s.labelRecord.Duration = telemetry.MillisOf(now.Sub(s.labelRecord.Start))
 	t.chain.ObserveMessages(&s.labelRecord, s.values, requests-s.requests, responses-s.responses)
 	s.requests, s.responses = requests, responses
 }
