@@ -10,6 +10,7 @@ linters:
     - depguard
     - errorlint
     - gocritic
+    - lll
     - misspell
     - nilerr
     - revive
@@ -36,7 +37,11 @@ linters:
         - -ST1021
         - -ST1022
         - -QF1008 # b.Conn.Reset is clearer when the outer type has its own methods
+    lll:
+      line-length: 120
+      tab-width: 4
     misspell:
+      locale: US
       mode: restricted # comments only; identifiers and strings follow protocol and xDS spelling
     revive:
       rules: # only the rules that require documentation for exported names
@@ -44,7 +49,8 @@ linters:
           arguments: [disableStutteringCheck]
         - name: package-comments
     depguard:
-      # Imports go in one direction: cmd -> extend/program -> waypoint -> (authz, xdsclient, telemetry, extend).
+      # Imports go in one direction: cmd -> extend/program -> internal/cli -> waypoint ->
+      # (authz, xdsclient, telemetry, extend).
       # A file pattern ending in /** covers the directory and everything below it.
       rules:
         authz:
@@ -152,9 +158,12 @@ linters:
         path: '_test\.go$'
         text: 'mapKey: suspicious whitespace'
         # Tables of trimmed items.
-      - linters: [misspell]
-        source: '//.*(normalize_path|Normalize|[nN]ormalization|SANITIZE|tunneling_config|Tunneling|ARTIFACTS)'
-        # Comments keep the original spelling of identifiers, xDS values and environment variables.
+      - linters: [lll]
+        source: '["`]|//nolint|: [{\[]|kubectl get |ExtensionProvider_'
+        # String literals, the YAML and commands inside them, and Istio's type names cannot be wrapped.
+      - linters: [lll]
+        path: '(example_test|lua/.*_test|bench/load/wrk)\.go$'
+        # Expected output and Lua scripts.
 formatters:
   enable:
     - gofmt

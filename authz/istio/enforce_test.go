@@ -102,7 +102,8 @@ func TestWhoEnforces(t *testing.T) {
 	argument := regexp.MustCompile(`\\\{\d\\\}`)
 	for _, kind := range trapTemplates {
 		textPattern := regexp.MustCompile("^" + argument.ReplaceAllString(regexp.QuoteMeta(kind.text), ".+") + "$")
-		if !slices.ContainsFunc(seen, func(t Pitfall) bool { return t.ID == kind.id && textPattern.MatchString(t.Text) }) {
+		matches := func(t Pitfall) bool { return t.ID == kind.id && textPattern.MatchString(t.Text) }
+		if !slices.ContainsFunc(seen, matches) {
 			t.Errorf("no fixture falls into trap %s: %s", kind.id, kind.text)
 		}
 	}

@@ -1,7 +1,8 @@
 // Command image writes a container image for a static binary as a tarball,
 // without using a container engine.
 //
-//	go run ./charts/image -binary bin/image/pilot-agent -tag registry.example/gowaypoint/waypoint:0.1.0 -out waypoint-image.tar
+//	go run ./charts/image -binary bin/image/pilot-agent -tag registry.example/gowaypoint/waypoint:0.1.0 \
+//		-out waypoint-image.tar
 //
 // Repeat -binary for each architecture to get an image index, from which a
 // runtime selects the image for its machine. Only Docker's older image store

@@ -52,7 +52,8 @@ func mutantGTR[T mutantCmp.Ordered](n int, a, b T) bool { return mutantPick(n, a
 func mutantGEQ[T mutantCmp.Ordered](n int, a, b T) bool { return mutantPick(n, a > b, a >= b) }
 
 type mutantNumber interface {
-	~int | ~int8 | ~int16 | ~int32 | ~int64 | ~uint | ~uint8 | ~uint16 | ~uint32 | ~uint64 | ~uintptr | ~float32 | ~float64
+	~int | ~int8 | ~int16 | ~int32 | ~int64 |
+		~uint | ~uint8 | ~uint16 | ~uint32 | ~uint64 | ~uintptr | ~float32 | ~float64
 }
 
 func mutantADD[T mutantNumber](n int, a, b T) T { return mutantPick(n, a-b, a+b) }

@@ -206,8 +206,9 @@ func (fakeRequestMetadata) Namespaces(yield func(string, *structpb.Struct) bool)
 
 func sampleRecord() telemetry.Record {
 	return telemetry.Record{
-		Start: time.Unix(1_700_000_000, 5), Duration: telemetry.MillisOf(3 * time.Millisecond), Protocol: telemetry.HTTP11,
-		Method: "POST", Path: "/a\xff", Authority: "reviews", RequestID: "id-1", ResponseCode: 503,
+		Start: time.Unix(1_700_000_000, 5), Duration: telemetry.MillisOf(3 * time.Millisecond),
+		Protocol: telemetry.HTTP11,
+		Method:   "POST", Path: "/a\xff", Authority: "reviews", RequestID: "id-1", ResponseCode: 503,
 		ResponseCodeDetails: "via_upstream",
 		RequestHeaders:      headerLines{"x-team": "blue", "user-agent": "curl"},
 		ResponseHeaders:     headerLines{"content-type": "text/plain"}, ResponseTrailers: headerLines{"x-sum": "1"},

@@ -54,9 +54,10 @@ func (fakeMetadata) Lookup(source telemetry.MetadataSource, namespace string, pa
 var sampleRecords = map[string]*telemetry.Record{
 	"empty": {},
 	"get": {
-		Start:    time.Date(2026, 11, 23, 9, 5, 7, 42123456, time.UTC),
-		Duration: telemetry.MillisOf(12900 * time.Microsecond), UpstreamServiceTime: telemetry.MillisOf(11 * time.Millisecond),
-		Protocol: telemetry.HTTP11, Method: "GET", Path: "/reviews/1?full=1", Authority: "reviews:8000", Scheme: "http",
+		Start:               time.Date(2026, 11, 23, 9, 5, 7, 42123456, time.UTC),
+		Duration:            telemetry.MillisOf(12900 * time.Microsecond),
+		UpstreamServiceTime: telemetry.MillisOf(11 * time.Millisecond),
+		Protocol:            telemetry.HTTP11, Method: "GET", Path: "/reviews/1?full=1", Authority: "reviews:8000", Scheme: "http",
 		RequestHeaders:   headerMap{"user-agent": "curl/8.5.0", "x-empty": ""},
 		ResponseHeaders:  headerMap{"content-type": "application/json"},
 		ResponseTrailers: headerMap{"x-sum": "abc"},

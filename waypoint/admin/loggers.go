@@ -27,10 +27,11 @@ var logLevels = []logLevel{
 // list before it sets the level.
 var loggerNames = strings.Fields(
 	`admin alternate_protocols_cache assert aws backtrace basic_auth cache_filter client compression
-config conn_handler connection credential_injector decompression dns dynamic_forward_proxy envoy_bug ext_authz ext_proc file filter
-forward_proxy geolocation golang grpc happy_eyeballs hc health_checker http http2 hystrix init io jwt kafka key_value_store lua main
-matcher misc mongo multi_connection oauth2 pool quic quic_stream rate_limit_quota rbac rds redis rocketmq router runtime secret stats
-tap tcp testing thrift tracing udp upstream wasm websocket`)
+	config conn_handler connection credential_injector decompression dns dynamic_forward_proxy envoy_bug
+	ext_authz ext_proc file filter forward_proxy geolocation golang grpc happy_eyeballs hc
+	health_checker http http2 hystrix init io jwt kafka key_value_store lua main matcher misc mongo
+	multi_connection oauth2 pool quic quic_stream rate_limit_quota rbac rds redis rocketmq router
+	runtime secret stats tap tcp testing thrift tracing udp upstream wasm websocket`)
 
 // mainLogger is the logger whose level /server_info reports.
 const mainLogger = "main"

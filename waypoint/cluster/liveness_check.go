@@ -157,7 +157,9 @@ func (c *Cluster) checkLiveness() (keepWatching bool) {
 		now.started = h.Stats.RequestsTotal.Load() // load last, so that started >= responded
 		e.ticksSinceResponse++
 		if e.justResponded = atLastResponse != e.requestsAtLastResponse || !e.initialized; e.justResponded {
-			e.initialized, e.requestsAtLastResponse, e.ticksSinceResponse, e.baseline.own, e.baseline.all, e.baseline.activeElsewhere = true, atLastResponse, 0, e.requestCounts, was.requestCounts, was.active-e.active
+			e.initialized, e.requestsAtLastResponse, e.ticksSinceResponse = true, atLastResponse, 0
+			e.baseline.own, e.baseline.all = e.requestCounts, was.requestCounts
+			e.baseline.activeElsewhere = was.active - e.active
 		}
 		more := now.sub(e.requestCounts)
 		c.livenessTotals.started += more.started

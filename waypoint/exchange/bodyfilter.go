@@ -220,7 +220,10 @@ func (p *bodyFilterChain) release(budget *h2.Budget) {
 	if cap(p.buffered) > maxFilterChunk {
 		p.buffered = nil
 	}
-	p.filters, p.buffered, p.filtersApplied, p.complete, p.trailer, p.sizeDelta, p.filterFailed, p.readErr, p.detached = p.filters[:0], p.buffered[:0], 0, false, nil, 0, false, nil, nil
+	p.filters, p.buffered = p.filters[:0], p.buffered[:0]
+	p.filtersApplied, p.sizeDelta = 0, 0
+	p.complete, p.filterFailed = false, false
+	p.trailer, p.readErr, p.detached = nil, nil, nil
 }
 
 // releaseBudget returns the memory that p has reserved to budget.

@@ -24,7 +24,8 @@ import (
 //	# title
 //	server ..., client ...   the role under test and its options (scene.applyOption)
 //	> ...     an action of the peer (scene.runPeerLine); frames separated by ";" arrive together
-//	! ...     a call on the connection (scene.callConn), or on a stream if the line starts with its ID (streamDriver.call)
+//	! ...     a call on the connection (scene.callConn), or on a stream if the
+//	          line starts with its ID (streamDriver.call)
 //	  < ...   a frame that the connection sends
 //	  = ...   the result of a call, or a callback
 //	  ~ ...   the counters that changed

@@ -102,7 +102,9 @@ func TestSessionWithoutInterval(t *testing.T) {
 	c := pluginConfig()
 	c.TcpReportingDuration = durationpb.New(0)
 	f := MustCompile(t, Network(m), "istio.stats", c).(*networkFilter)
-	r := telemetry.Record{Start: time.Now(), ConnectionID: 1, Duration: telemetry.MillisOf(time.Hour), WireBytesReceived: 5}
+	r := telemetry.Record{
+		Start: time.Now(), ConnectionID: 1, Duration: telemetry.MillisOf(time.Hour), WireBytesReceived: 5,
+	}
 	f.Report(&r, filter.SessionOpened)
 	f.Report(&r, filter.SessionOngoing)
 	expectSeries(t, m, "istio_tcp_received_bytes_total 0")
