@@ -227,6 +227,7 @@ func TestPluginOfAnotherServiceNeverRuns(t *testing.T) {
 	}
 	m := newSampleMesh(t, withoutPolicy, setPlugin(httpCluster, "guard", "/first"))
 	m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
+	m.setEndpoints(httpCluster, podV1+":5000")
 	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	m.pushAndWait(t, func() { m.editMainListener(setPlugin(grpcCluster, "other", "/first")) })
 	m.pushAndWait(t, func() { m.editMainListener(setPlugin(httpCluster, "guard", "/stalled")) })

@@ -96,6 +96,7 @@ func TestPluginUpdateWithoutDowntime(t *testing.T) {
 	m := newSampleMesh(t, withoutPolicy, withPlugin)
 	m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
 	m.pushPlugin(modules.URL+"/first", "one")
+	m.setEndpoints(httpCluster, podV1+":5000")
 	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	client := m.newClient("sleep").http1Client(httpVIP)
 	fetchGreeting := func() string {
@@ -143,6 +144,7 @@ func TestSlowPluginDownloadKeepsServing(t *testing.T) {
 	defer modules.Close()
 	m := newSampleMesh(t, withoutPolicy)
 	m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
+	m.setEndpoints(httpCluster, podV1+":5000")
 	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	client := m.newClient("sleep").http1Client(httpVIP)
 	m.pushPlugin(modules.URL, "one")
