@@ -7,6 +7,8 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
+	"strings"
 
 	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
 )
@@ -22,69 +24,97 @@ func readManifests(o Options) (files []manifests.File, notes []string, err error
 	if err != nil || len(paths) == 0 {
 		return defaults, nil, err
 	}
-	own, top, err := readPaths(paths)
+	own, err := readPaths(paths)
 	if err != nil {
 		return nil, nil, err
 	}
-	files, generated := manifests.Complete(own, defaults)
-	if len(top) > 0 && len(top) < len(own) {
-		// A subdirectory may hold files that are not meant for the demo, such
-		// as older versions of the same objects.
-		mesh, err := manifests.Load(files)
-		if err == nil && mesh.Redefined != "" {
-			err = fmt.Errorf("%s is defined more than once", mesh.Redefined)
-		}
-		if err != nil {
-			topOnly, generatedTopOnly := manifests.Complete(top, defaults)
-			if _, other := manifests.Load(topOnly); other == nil {
-				files, generated = topOnly, generatedTopOnly
-				notes = append(notes,
-					fmt.Sprintf("ignoring subdirectories because including them causes an error:\n%v", err))
-			}
-		}
+	if own, notes, err = dropUnrelatedSubdirectories(own, defaults); err != nil {
+		return nil, nil, err
 	}
+	files, generated := manifests.Complete(own, defaults)
 	for _, m := range generated {
 		notes = append(notes, "generated because your manifests refer to it: "+m)
 	}
 	return files, notes, nil
 }
 
-// readPaths returns all manifests in paths, and separately those that are not
-// in a subdirectory. A file that several paths cover is read once.
-func readPaths(paths []string) (all, top []manifests.File, err error) {
-	seen := map[string]bool{}
+// dropUnrelatedSubdirectories handles subdirectories with files that are not
+// meant for the demo, such as older versions of the same objects. If own does
+// not load cleanly, it drops the subdirectories that are safe to ignore. It
+// returns the remaining files and the notes for the user.
+func dropUnrelatedSubdirectories(own, defaults []manifests.File) ([]manifests.File, []string, error) {
+	if !slices.ContainsFunc(own, func(f manifests.File) bool { return f.Subdirectory == "" }) ||
+		!slices.ContainsFunc(own, func(f manifests.File) bool { return f.Subdirectory != "" }) {
+		return own, nil, nil
+	}
+	load := func(own []manifests.File) (*manifests.Mesh, error) {
+		files, _ := manifests.Complete(own, defaults)
+		return manifests.Load(files)
+	}
+	mesh, loadErr := load(own)
+	cause := loadErr
+	if cause == nil {
+		if mesh.Redefined == "" {
+			return own, nil, nil
+		}
+		cause = fmt.Errorf("%s is defined more than once", mesh.Redefined)
+	}
+	// An error can hide others, so dropping only the subdirectories that are
+	// known to be faulty may not be enough.
+	faulty := manifests.FaultySubdirectories(own, loadErr)
+	for _, all := range []bool{false, true} {
+		kept, dropped, err := manifests.DropSubdirectories(own, func(name string) bool { return all || faulty[name] })
+		if err != nil {
+			return nil, nil, errors.Join(loadErr, err)
+		}
+		if _, err := load(kept); err == nil && len(dropped) > 0 {
+			return kept, []string{fmt.Sprintf("ignoring subdirectories (%s) because including them causes an "+
+				"error:\n%v", strings.Join(dropped, ", "), cause)}, nil
+		}
+	}
+	return own, nil, loadErr
+}
+
+// readPaths returns all manifests in paths. A file that several paths cover is
+// read once.
+func readPaths(paths []string) (all []manifests.File, err error) {
+	positions := map[string]int{}
 	for _, root := range paths {
 		files, err := manifests.ReadPath(root)
 		if err != nil {
-			return nil, nil, err
+			return nil, err
 		}
 		info, err := os.Stat(root)
 		if err != nil {
-			return nil, nil, err
+			return nil, err
 		}
 		for _, f := range files {
-			inTop, name := filepath.Base(f.Name) == f.Name, root
+			name := root
 			if info.IsDir() {
 				name = filepath.Join(root, f.Name)
 			}
+			if first, _, ok := strings.Cut(f.Name, string(filepath.Separator)); ok {
+				f.Subdirectory = filepath.Join(root, first)
+			}
 			absolute, err := filepath.Abs(name)
 			if err != nil {
-				return nil, nil, err
+				return nil, err
 			}
-			if seen[absolute] {
+			if at, ok := positions[absolute]; ok {
+				if f.Subdirectory == "" {
+					all[at].Subdirectory = "" // the user named it, so it is never dropped
+				}
 				continue
 			}
-			seen[absolute] = true
+			positions[absolute] = len(all)
 			if len(paths) > 1 {
 				// Files in different directories can have the same name.
 				f.Name = name
 			}
-			if all = append(all, f); inTop {
-				top = append(top, f)
-			}
+			all = append(all, f)
 		}
 	}
-	return all, top, nil
+	return all, nil
 }
 
 func embeddedFiles(dir string) ([]manifests.File, error) {

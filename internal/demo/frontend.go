@@ -138,7 +138,9 @@ func (e *frontend) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			http.Error(w, err.Error(), http.StatusBadGateway)
 		},
 	}
-	proxy.ServeHTTP(w, r)
+	ctx, done := trackTunnel(r)
+	defer done()
+	proxy.ServeHTTP(w, r.WithContext(ctx))
 	x.latency, x.mesh = time.Since(x.start), e.env.activeMesh.Load()
 	e.env.requestLog.addRequest(x)
 }
@@ -163,7 +165,11 @@ func (e *frontend) transportFor(clientPod *manifests.Pod, http2 bool) *http.Tran
 				InsecureSkipVerify: true,
 			}, // the backend is the demo's or the user's
 			DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
-				return s.client.Tunnel(ctx, clientPod, netip.AddrPortFrom(s.podIP, 15008), waypoint, address)
+				conn, err := s.client.Tunnel(ctx, clientPod, netip.AddrPortFrom(s.podIP, 15008), waypoint, address)
+				if err != nil {
+					return nil, err
+				}
+				return &clientTunnel{Conn: conn}, nil
 			},
 		}
 		e.transports[transportKey{clientPod.IP, clientPod.Account, http2}] = t

@@ -28,31 +28,45 @@ const maxDirectResponseBytes = 1 << 20
 // from the routes attached to that port, or has a single default route if there
 // are none.
 func (b *builder) serviceRoutes(name string, s *manifests.Service, p *manifests.Port) *routev3.RouteConfiguration {
-	var candidates []rankedRoute
-	found, ordered := false, false
+	// As in istiod, the rules of all VirtualServices are concatenated, and the
+	// HTTPRoutes are merged into one list that takes the place of the first.
+	var routes []*routev3.Route
+	var merged []rankedRoute
+	mergedAt, incomplete := -1, false
 	for _, r := range b.mesh.Routes {
-		for _, parent := range r.Parents {
-			if parent.Namespace == s.Namespace && parent.Name == s.Name &&
-				(parent.Port == 0 || parent.Port == p.Number) {
-				found, ordered = true, ordered || r.Ordered
-				candidates = append(candidates, b.rankedRoutes(r, s, p)...)
-				break
-			}
+		if !slices.ContainsFunc(r.Parents, func(parent manifests.Parent) bool {
+			return parent.Namespace == s.Namespace && parent.Name == s.Name &&
+				(parent.Port == 0 || parent.Port == p.Number)
+		}) {
+			continue
 		}
+		if r.VirtualService {
+			routes, incomplete = append(routes, withoutRanks(b.rankedRoutes(r, s, p))...), incomplete || r.Incomplete
+			continue
+		}
+		if mergedAt < 0 {
+			mergedAt = len(routes)
+		}
+		merged = append(merged, b.rankedRoutes(r, s, p)...)
 	}
-	if !found {
+	switch {
+	case mergedAt >= 0:
+		slices.SortStableFunc(merged, func(a, b rankedRoute) int { return -slices.Compare(a.rank, b.rank) })
+		routes = slices.Insert(routes, mergedAt, withoutRanks(merged)...)
+	case len(routes) == 0 && !incomplete:
 		route := b.defaultRoute(name, s.Host(), p.Number)
 		route.GetRoute().HashPolicy = hashPolicy(b.mesh.TrafficPolicy(s, p.Number, ""))
 		return b.routeConfig(name, p.Number, []*routev3.Route{route}, true)
 	}
-	if !ordered {
-		slices.SortStableFunc(candidates, func(a, b rankedRoute) int { return -slices.Compare(a.rank, b.rank) })
-	}
-	var routes []*routev3.Route
-	for _, c := range candidates {
-		routes = append(routes, c.route)
-	}
 	return b.routeConfig(name, p.Number, routes, false)
+}
+
+func withoutRanks(ranked []rankedRoute) []*routev3.Route {
+	var routes []*routev3.Route
+	for _, r := range ranked {
+		routes = append(routes, r.route)
+	}
+	return routes
 }
 
 func (b *builder) routeConfig(
@@ -118,14 +132,25 @@ func (b *builder) rankedRoutes(r *manifests.Route, s *manifests.Service, p *mani
 			if m.Port != 0 && m.Port != p.Number {
 				continue
 			}
+			// istiod converts HTTPRoutes to a VirtualService with a synthetic
+			// name, and records the HTTPRoute's name in that of the route.
+			name := cmp.Or(rule.Name, fmt.Sprintf("%s.%s.%d", r.Namespace, r.Name, i))
+			source := fmt.Sprintf("%s~%d~%s", r.Namespace, p.Number, s.Host())
+			if r.VirtualService {
+				if name, source = rule.Name, r.Name; m.Name != "" {
+					name += "." + m.Name
+				}
+			}
 			route := &routev3.Route{
-				Name: cmp.Or(rule.Name, fmt.Sprintf("%s.%s.%d", r.Namespace, r.Name, i)), Match: routeMatch(&m),
-				Decorator: operationDecorator(s.Host(), p.Number),
+				Name: name, Match: routeMatch(&m), Decorator: operationDecorator(s.Host(), p.Number),
 				Metadata: b.istioMetadata(map[string]any{"config": fmt.Sprintf(
-					"/apis/networking.istio.io/v1/namespaces/%s/virtual-service/%s~%d~%s", r.Namespace, r.Namespace,
-					p.Number, s.Host())}),
+					"/apis/networking.istio.io/v1/namespaces/%s/virtual-service/%s", r.Namespace, source)}),
 			}
 			b.setRouteAction(route, &rule, &m, p.Number)
+			if action := route.GetRoute(); action != nil && !r.VirtualService {
+				// The Gateway API requires 500 for a missing backend.
+				action.ClusterNotFoundResponseCode = routev3.RouteAction_INTERNAL_SERVER_ERROR
+			}
 			if rule.Fault != nil {
 				route.TypedPerFilterConfig = map[string]*anypb.Any{
 					"envoy.filters.http.fault": b.marshalAny(faultConfig(rule.Fault)),
@@ -258,8 +283,7 @@ func (b *builder) setRouteAction(route *routev3.Route, rule *manifests.Rule, m *
 	}
 	timeout := durationpb.New(rule.Timeout)
 	a := &routev3.RouteAction{
-		ClusterNotFoundResponseCode: routev3.RouteAction_INTERNAL_SERVER_ERROR, Timeout: timeout,
-		RetryPolicy: b.retryPolicy(rule.Retries), HashPolicy: hash,
+		Timeout: timeout, RetryPolicy: b.retryPolicy(rule.Retries), HashPolicy: hash,
 		MaxGrpcTimeout: timeout, //nolint:staticcheck // deprecated, but istiod sends it
 	}
 	if len(live) == 1 {
@@ -280,8 +304,7 @@ func (b *builder) setRouteAction(route *routev3.Route, rule *manifests.Rule, m *
 }
 
 // backendCluster returns the cluster name for backend. A backend that does not
-// exist gets the placeholder name that istiod uses, so requests to it get a 500
-// response.
+// exist gets the placeholder name that istiod uses, so requests to it fail.
 func (b *builder) backendCluster(backend manifests.Backend) string {
 	s := b.mesh.RouteBackend(backend)
 	if s == nil || s.Port(backend.Port) == nil {

@@ -3,6 +3,8 @@ package controlplane
 import (
 	networkingv1 "istio.io/api/networking/v1alpha3"
 
+	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
+
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	commonfaultv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/common/fault/v3"
@@ -24,6 +26,9 @@ func faultConfig(in *networkingv1.HTTPFaultInjection) *faultv3.HTTPFault {
 		out.Abort = &faultv3.FaultAbort{
 			ErrorType:  &faultv3.FaultAbort_HttpStatus{HttpStatus: uint32(a.GetHttpStatus())},
 			Percentage: fractionalPercent(a.GetPercentage()), // an HTTP status fits in a uint32
+		}
+		if code, ok := manifests.GRPCStatus(a.GetGrpcStatus()); ok {
+			out.Abort.ErrorType = &faultv3.FaultAbort_GrpcStatus{GrpcStatus: uint32(code)}
 		}
 	}
 	return out

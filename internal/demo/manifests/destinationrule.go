@@ -78,7 +78,7 @@ func (r *reader) readDestinationRule(d *document) error {
 	if err := d.DecodeMessage(spec); err != nil {
 		return err
 	}
-	namespace, name, ok := parseServiceHost(spec.GetHost(), d.Namespace)
+	namespace, name, ok := r.parseHost(d, spec.GetHost())
 	switch {
 	case !ok:
 		r.warnf(d, "skipped because the host %q is not a Service", spec.GetHost())

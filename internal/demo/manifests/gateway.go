@@ -32,26 +32,31 @@ func handlesServices(class string, labels map[string]string) bool {
 	return class == istio.WaypointClass && g.Takes("service")
 }
 
-// readGateway reads a Gateway. The first waypoint for Services becomes the
-// demo's waypoint, and all other Gateways are skipped.
+// readGateway reads a Gateway. Unless a waypoint has been chosen, the first
+// waypoint for Services becomes the demo's. All other Gateways are skipped.
 func (r *reader) readGateway(d *document) error {
 	var spec gatewaySpec
 	if err := d.DecodeSpec(&spec); err != nil {
 		return err
 	}
+	self, forServices := Waypoint{d.Namespace, d.Name}, handlesServices(spec.GatewayClassName, d.Labels)
+	r.gateways[self] = forServices
+	if forServices {
+		r.waypointNamespaces[d.Namespace], r.assumedWaypoint = true, d.file.Demo
+	}
 	switch w := r.mesh.Waypoint; {
 	case spec.GatewayClassName != istio.WaypointClass:
 		r.warnf(d, "skipped because the demo does not simulate ingress or egress gateways")
-	case !handlesServices(spec.GatewayClassName, d.Labels):
+	case !forServices:
 		r.warnf(d, "skipped because the demo only sends requests to Services, and %s is %q", waypointForLabel,
 			d.Labels[waypointForLabel])
-	case w.Name != "":
+	case w.Name != "" && w != self:
 		r.warnf(d, "skipped because the demo runs only one waypoint, %s/%s", w.Namespace, w.Name)
 	case len(spec.Listeners) != 1 || spec.Listeners[0].Port != 15008 || spec.Listeners[0].Protocol != "HBONE":
 		return d.Errorf("spec.listeners",
 			"a waypoint must have exactly one listener, with port 15008 and protocol HBONE")
 	default:
-		r.mesh.Waypoint = Waypoint{d.Namespace, d.Name}
+		r.mesh.Waypoint = self
 	}
 	return nil
 }

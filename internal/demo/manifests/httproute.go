@@ -63,6 +63,11 @@ func (r *reader) readHTTPRoute(d *document) error {
 	if err := d.DecodeSpec(&spec); err != nil {
 		return err
 	}
+	return r.addHTTPRoute(d, &spec)
+}
+
+// addHTTPRoute adds the route that d defines with spec.
+func (r *reader) addHTTPRoute(d *document, spec *httpRouteSpec) error {
 	if len(spec.ParentRefs) == 0 {
 		r.warnf(d, "skipped because it has no parentRefs")
 	}
@@ -134,6 +139,11 @@ func (r *reader) convertRouteRule(d *document, path string, in *routeRule) (Rule
 			backend.Namespace = "" // matches no Service, so checkRoute warns about it
 		case b.Port == 0:
 			return out, d.Errorf(at+".port", "missing")
+		}
+		if slices.ContainsFunc(b.Filters, func(f Filter) bool {
+			return f.Type == "ExternalAuth" || f.Type == "ExtensionRef"
+		}) {
+			return out, d.Errorf(at+".filters", cannotSkip)
 		}
 		if len(b.Filters) > 0 {
 			r.skipField(d, at+".filters")

@@ -18,10 +18,14 @@ import (
 type File struct {
 	Name string
 	Data []byte
+	// Subdirectory is the directory that contains the file, directly below a
+	// path that the user supplied. It is empty for a top-level file.
+	Subdirectory string
 	// Demo is true for the built-in manifests that complete a user's manifests.
 	// If such a file is loaded, the waypoint serves every Service that does not
-	// opt out. A user who supplies no Gateway is assumed to have created the
-	// waypoint with istioctl, in any namespace.
+	// opt out or depend on another waypoint's policies. A user who supplies no
+	// Gateway is assumed to have created the waypoint with istioctl, in any
+	// namespace.
 	Demo bool
 }
 
@@ -90,14 +94,46 @@ type reader struct {
 	pods         []*Pod
 	policies     *manifest.Set
 	warnings     warnings
+	hosts        hostParser
 	usesDefaults bool // the input includes the built-in manifests
+
+	builtInNamespaces  map[string]bool
+	gateways           map[Waypoint]bool // whether each is a waypoint for Services
+	waypointNamespaces map[string]bool   // namespaces with a waypoint for Services
+	assumedWaypoint    bool              // the user defines no waypoint
+	targetedGateways   []Waypoint        // by policies and extensions
+	targetedServices   map[string]bool   // by Service key
+	// alternative is a waypoint that a Service would use, if none uses the
+	// demo's.
+	alternative Waypoint
 }
 
 // Load parses files and returns the mesh that they describe. The error lists
 // all problems that were found.
 func Load(files []File) (*Mesh, error) {
-	r := &reader{namespaces: map[string]map[string]string{}}
+	r := newReader(Waypoint{})
+	mesh, err := r.load(files)
+	if r.alternative.Name != "" {
+		return newReader(r.alternative).load(files)
+	}
+	return mesh, err
+}
+
+// newReader returns a reader for a mesh with the given waypoint. The zero value
+// selects the first waypoint in the manifests.
+func newReader(w Waypoint) *reader {
+	return &reader{
+		mesh: Mesh{Waypoint: w}, namespaces: map[string]map[string]string{}, builtInNamespaces: map[string]bool{},
+		gateways: map[Waypoint]bool{}, waypointNamespaces: map[string]bool{}, targetedServices: map[string]bool{},
+	}
+}
+
+func (r *reader) load(files []File) (*Mesh, error) {
 	documents, sources, errs := r.parseFiles(files)
+	for _, d := range documents {
+		r.hosts.observe(d.Resource)
+		r.recordTargets(d)
+	}
 	// Other objects refer to the waypoint, so Gateways are read first.
 	for _, gateways := range []bool{true, false} {
 		for _, d := range documents {
@@ -128,6 +164,10 @@ func (r *reader) parseFiles(files []File) (documents []*document, sources []mani
 		r.usesDefaults = r.usesDefaults || f.Demo
 		source := manifest.Source{Name: f.Name, Data: f.Data}
 		resources, err := manifest.ReadResources(source)
+		if isToolFile(f, resources, err) {
+			r.warnings.add(f.Name, "skipped because it is a Helm or Kustomize file, which the demo does not apply")
+			continue
+		}
 		errs = append(errs, err)
 		if !slices.ContainsFunc(resources, func(r *manifest.Resource) bool { return r.Kind != "" }) {
 			if len(resources) > 0 {
@@ -159,7 +199,7 @@ func (r *reader) objectReaders() map[string]func(*document) error {
 	readElsewhere := func(*document) error { return nil } // see readPolicies
 	return map[string]func(*document) error{
 		"Namespace.": func(d *document) error {
-			r.namespaces[d.Name] = d.Labels
+			r.namespaces[d.Name], r.builtInNamespaces[d.Name] = d.Labels, d.file.Demo
 			return nil
 		},
 		"ServiceAccount.": func(d *document) error {
@@ -174,6 +214,7 @@ func (r *reader) objectReaders() map[string]func(*document) error {
 		"ReplicaSet.apps":                         r.readPods,
 		"Gateway." + gatewayAPIGroup:              r.readGateway,
 		"HTTPRoute." + gatewayAPIGroup:            r.readHTTPRoute,
+		"GRPCRoute." + gatewayAPIGroup:            r.readGRPCRoute,
 		"VirtualService.networking.istio.io":      r.readVirtualService,
 		"DestinationRule.networking.istio.io":     r.readDestinationRule,
 		"EnvoyFilter.networking.istio.io":         r.readEnvoyFilter,
@@ -221,6 +262,7 @@ func (r *reader) finish() error {
 		return err
 	}
 	r.assignPodIPs()
+	r.attachRoutes()
 	for _, route := range r.mesh.Routes {
 		r.checkRoute(route)
 	}

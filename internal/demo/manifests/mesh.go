@@ -24,8 +24,8 @@ type Mesh struct {
 	// Services are the Services that use the waypoint, sorted by namespace and
 	// name.
 	Services []*Service
-	// DirectServices are the Services without a waypoint. The demo sends no
-	// traffic to them.
+	// DirectServices are the Services that do not use the demo's waypoint. They
+	// receive requests only as the backend of a route.
 	DirectServices []*Service
 	Pods           []*Pod
 	Accounts       []Account // all service accounts mentioned, sorted
@@ -33,7 +33,7 @@ type Mesh struct {
 	// Authentications are the RequestAuthentications. Their keys are not used,
 	// because the demo signs tokens with its own key.
 	Authentications  []istio.RequestAuthentication
-	Routes           []*Route
+	Routes           []*Route // in order of precedence
 	DestinationRules []DestinationRule
 	Plugins          []Plugin
 	// Warnings has one line for each object that the demo skips in whole or in
@@ -47,6 +47,8 @@ type Mesh struct {
 type Waypoint struct {
 	Namespace, Name string
 }
+
+func (w Waypoint) String() string { return w.Namespace + "/" + w.Name }
 
 // An Account is a Kubernetes service account.
 type Account struct{ Namespace, Name string }

@@ -28,6 +28,8 @@ type objectOutline struct {
 		Subsets          []struct{ Labels map[string]string }
 		Selector         struct{ MatchLabels map[string]string }
 		ParentRefs       []objectRef
+		TargetRef        objectRef
+		TargetRefs       []objectRef
 		Template         struct {
 			Metadata struct{ Labels map[string]string }
 		}
@@ -44,6 +46,7 @@ type labeledPod struct {
 type overlay struct {
 	defined       map[string]bool // by kind, and by [manifest.Resource.String]
 	hasWaypoint   bool
+	hosts         hostParser
 	gateways      []objectRef
 	services      []objectRef
 	externalHosts map[string]bool                // by Service key; defined by a ServiceEntry
@@ -66,7 +69,11 @@ func Complete(own, defaults []File) (all []File, generated []string) {
 	o := &overlay{
 		defined: map[string]bool{}, externalHosts: map[string]bool{}, subsets: map[string][]map[string]string{},
 	}
-	for _, r := range readValidResources(own) {
+	resources := readValidResources(own)
+	for _, r := range resources {
+		o.hosts.observe(r)
+	}
+	for _, r := range resources {
 		o.define(r)
 		o.collectReferences(r)
 	}
@@ -126,7 +133,7 @@ func (o *overlay) define(r *manifest.Resource) {
 		o.pods = append(o.pods, labeledPod{r.Namespace, spec.Template.Metadata.Labels})
 	case r.Kind == "ServiceEntry":
 		for _, host := range spec.Hosts {
-			namespace, name, _ := parseServiceHost(host, r.Namespace)
+			namespace, name, _ := o.hosts.parse(host, r.Namespace)
 			o.externalHosts[serviceKey(namespace, name)] = true
 		}
 	}
@@ -144,12 +151,12 @@ func (o *overlay) collectReferences(r *manifest.Resource) {
 		for _, host := range spec.Hosts {
 			o.addHost(host, r.Namespace, 0)
 		}
-	case "HTTPRoute":
+	case "HTTPRoute", "GRPCRoute":
 		if !slices.ContainsFunc(spec.ParentRefs, func(p objectRef) bool { return p.Kind == "Service" }) {
 			return
 		}
 	case "DestinationRule":
-		namespace, name, _ := parseServiceHost(spec.Host, r.Namespace)
+		namespace, name, _ := o.hosts.parse(spec.Host, r.Namespace)
 		for _, s := range spec.Subsets {
 			o.subsets[serviceKey(namespace, name)] = append(o.subsets[serviceKey(namespace, name)], s.Labels)
 		}
@@ -167,7 +174,7 @@ func (o *overlay) collectReferences(r *manifest.Resource) {
 }
 
 func (o *overlay) addHost(host, defaultNamespace string, port uint16) {
-	if namespace, name, ok := parseServiceHost(host, defaultNamespace); ok {
+	if namespace, name, ok := o.hosts.parse(host, defaultNamespace); ok {
 		o.services = append(o.services, objectRef{Name: name, Namespace: namespace, Port: port})
 	}
 }

@@ -7,16 +7,22 @@ import (
 	networkingv1 "istio.io/api/networking/v1alpha3"
 )
 
-// A Route is an HTTPRoute that is attached to Services, or a VirtualService.
+// A Route is an HTTPRoute or GRPCRoute that is attached to Services, or a
+// VirtualService.
 type Route struct {
 	Namespace, Name string
 	Parents         []Parent
 	Rules           []Rule
-	// Ordered is true if the first matching rule applies, as in a
-	// VirtualService. Otherwise the most specific match applies, as in an
-	// HTTPRoute.
-	Ordered bool
-	doc     *document
+	// VirtualService is true for a VirtualService, in which the first matching
+	// rule applies. In an HTTPRoute, the most specific match applies.
+	VirtualService bool
+	// Incomplete is true if the demo skips a match that istiod may use.
+	Incomplete bool
+
+	doc          *document
+	hostSuffixes []string // of wildcard hosts
+	exportTo     []string
+	created      time.Time
 }
 
 // A Parent is a Service that a route is attached to. A Port of 0 means all of
@@ -47,7 +53,8 @@ type Match struct {
 	Query   []ValueMatch `json:"queryParams"`
 	Method  string       `json:"method"`
 
-	// Only a VirtualService has the remaining conditions.
+	// Only a VirtualService has the remaining fields.
+	Name           string
 	WithoutHeaders []ValueMatch
 	IgnorePathCase bool
 	Port           uint16 // 0 matches any port

@@ -20,8 +20,6 @@ var (
 	extraClientRange = netip.MustParsePrefix("10.246.0.0/16")
 )
 
-const useWaypointLabel = "istio.io/use-waypoint"
-
 type loadedService struct {
 	*Service
 	doc *document
@@ -40,7 +38,7 @@ func (r *reader) readService(d *document) error {
 		r.warnf(d, "skipped because a headless Service has no cluster IP for a waypoint to serve")
 		return nil
 	}
-	s := &Service{Namespace: d.Namespace, Name: d.Name, Selector: spec.Selector}
+	s := &Service{Namespace: d.Namespace, Name: d.Name, Selector: spec.Selector, Demo: d.file.Demo}
 	if spec.ClusterIP != "" {
 		a, err := netip.ParseAddr(spec.ClusterIP)
 		if err != nil {
@@ -110,48 +108,12 @@ func (r *reader) resolveServices() error {
 		}
 		taken[s.VIP] = true
 	}
-	// Manifests often leave the label to "istioctl waypoint apply
-	// --enroll-namespace".
-	enrollAll := r.usesDefaults || !slices.ContainsFunc(r.services, func(s loadedService) bool {
-		label := cmp.Or(s.doc.Labels[useWaypointLabel], r.namespaces[s.Namespace][useWaypointLabel])
-		return label != "" && label != "none"
-	})
-	if enrollAll && !r.usesDefaults {
-		w := r.mesh.Waypoint
-		r.warnings.add("Gateway "+w.Namespace+"/"+w.Name,
-			"no Service or Namespace has the label %s, so the demo uses this waypoint for all Services",
-			useWaypointLabel)
-	}
 	for _, s := range r.services {
 		if !s.VIP.IsValid() {
 			s.VIP = allocateIP(serviceRange, s.Namespace+"/"+s.Name, taken)
 		}
-		labels := s.doc.Labels
-		waypoint, own := labels[useWaypointLabel]
-		ns := labels["istio.io/use-waypoint-namespace"]
-		if !own {
-			waypoint, ns = r.namespaces[s.Namespace][useWaypointLabel],
-				r.namespaces[s.Namespace]["istio.io/use-waypoint-namespace"]
-		}
-		s.Demo = s.doc.file.Demo
-		switch w := r.mesh.Waypoint; {
-		case enrollAll && waypoint != "none":
-			r.mesh.Services = append(r.mesh.Services, s.Service)
-		case waypoint == "" || waypoint == "none":
-			r.mesh.DirectServices = append(r.mesh.DirectServices, s.Service)
-		case waypoint == w.Name && cmp.Or(ns, s.Namespace) == w.Namespace:
-			r.mesh.Services = append(r.mesh.Services, s.Service)
-		default:
-			r.warnf(s.doc, "cannot be called because it uses the waypoint %s/%s, which the demo does not run",
-				cmp.Or(ns, s.Namespace), waypoint)
-			r.mesh.DirectServices = append(r.mesh.DirectServices, s.Service)
-		}
 	}
-	if len(r.mesh.Services) == 0 {
-		return fmt.Errorf("no Service uses the waypoint; label a Service or its Namespace with %s: %s",
-			useWaypointLabel, r.mesh.Waypoint.Name)
-	}
-	return nil
+	return r.enrollServices()
 }
 
 // allocateIP returns an address in the range from and marks it as taken. The

@@ -5,8 +5,10 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
+	"google.golang.org/grpc/codes"
 	networkingv1 "istio.io/api/networking/v1alpha3"
 )
 
@@ -25,9 +27,11 @@ func (r *reader) readVirtualService(d *document) error {
 		r.warnf(d, "skipped because it applies only to the gateway %s", strings.Join(spec.GetGateways(), ", "))
 		return nil
 	}
-	route := &Route{Namespace: d.Namespace, Name: d.Name, Ordered: true, doc: d}
+	route := &Route{Namespace: d.Namespace, Name: d.Name, VirtualService: true, doc: d, exportTo: spec.GetExportTo()}
 	for _, host := range spec.GetHosts() {
-		if namespace, name, ok := parseServiceHost(host, d.Namespace); ok {
+		if suffix, ok := wildcardSuffix(host); ok {
+			route.hostSuffixes = append(route.hostSuffixes, suffix)
+		} else if namespace, name, ok := r.parseHost(d, host); ok {
 			route.Parents = append(route.Parents, Parent{Namespace: namespace, Name: name})
 		} else {
 			r.warnf(d, "skipped for the host %q, which is not a Service", host)
@@ -36,12 +40,12 @@ func (r *reader) readVirtualService(d *document) error {
 	if len(spec.GetHosts()) == 0 {
 		r.warnf(d, "skipped because the demo does not simulate delegation")
 	}
-	if len(route.Parents) == 0 {
+	if len(route.Parents) == 0 && len(route.hostSuffixes) == 0 {
 		return nil
 	}
 	r.skipOtherFields(d, "spec", spec, "hosts", "http", "gateways", "exportTo")
 	for i, in := range spec.GetHttp() {
-		rule, err := r.convertHTTPRule(d, fmt.Sprintf("spec.http[%d]", i), in)
+		rule, err := r.convertHTTPRule(route, fmt.Sprintf("spec.http[%d]", i), in)
 		if err != nil {
 			return err
 		}
@@ -53,22 +57,18 @@ func (r *reader) readVirtualService(d *document) error {
 	return nil
 }
 
-// parseServiceHost returns the Service that a host such as cart, cart.shop or
-// cart.shop.svc.cluster.local names. It returns false for wildcards and for
-// hosts outside the cluster.
-func parseServiceHost(host, defaultNamespace string) (namespace, name string, ok bool) {
-	name, rest, _ := strings.Cut(host, ".")
-	namespace, suffix, _ := strings.Cut(rest, ".")
-	if name == "" || strings.Contains(host, "*") ||
-		!slices.Contains([]string{"", "svc", "svc." + TrustDomain}, suffix) {
-		return "", host, false
-	}
-	return cmp.Or(namespace, defaultNamespace), name, true
+// GRPCStatus returns the gRPC code with the given name, such as UNAVAILABLE. It
+// returns false if there is none.
+func GRPCStatus(name string) (codes.Code, bool) {
+	var code codes.Code
+	err := code.UnmarshalJSON([]byte(strconv.Quote(name)))
+	return code, err == nil
 }
 
-// convertHTTPRule converts the VirtualService rule at path in d. The result has
-// no matches if the demo skips the rule.
-func (r *reader) convertHTTPRule(d *document, path string, in *networkingv1.HTTPRoute) (Rule, error) {
+// convertHTTPRule converts the rule at path in the VirtualService route. The
+// result has no matches if the demo skips the rule.
+func (r *reader) convertHTTPRule(route *Route, path string, in *networkingv1.HTTPRoute) (Rule, error) {
+	d := route.doc
 	out := Rule{Name: in.GetName(), Timeout: in.GetTimeout().AsDuration(), Retries: in.GetRetries()}
 	if in.GetDelegate() != nil {
 		return out, d.Errorf(path+".delegate", cannotSkip)
@@ -77,8 +77,14 @@ func (r *reader) convertHTTPRule(d *document, path string, in *networkingv1.HTTP
 		"fault", "directResponse")
 	r.skipOtherFields(d, path+".retries", in.GetRetries(), "attempts", "perTryTimeout", "retryOn", "backoff")
 	r.skipOtherFields(d, path+".fault.delay", in.GetFault().GetDelay(), "fixedDelay", "percentage")
-	if other := otherFields(in.GetFault().GetAbort(), "httpStatus", "percentage"); len(other) > 0 {
+	if other := otherFields(in.GetFault().GetAbort(), "httpStatus", "grpcStatus", "percentage"); len(other) > 0 {
 		return out, d.Errorf(path+".fault.abort."+other[0], cannotSkip)
+	}
+	if name := in.GetFault().GetAbort().GetGrpcStatus(); name != "" {
+		if _, ok := GRPCStatus(name); !ok {
+			return out, d.Errorf(path+".fault.abort.grpcStatus",
+				"invalid gRPC status %q; expected a name such as UNAVAILABLE", name)
+		}
 	}
 	if len(in.GetMatch()) == 0 {
 		out.Matches = []Match{{}}
@@ -103,11 +109,13 @@ func (r *reader) convertHTTPRule(d *document, path string, in *networkingv1.HTTP
 			return out, d.Errorf(at+"."+other[0], cannotSkip)
 		default:
 			r.warnf(d, "%s is skipped because the demo does not simulate its %s", at, other[0])
+			// istiod also drops a match with sourceLabels for a waypoint.
+			route.Incomplete = route.Incomplete || len(m.GetSourceLabels()) == 0
 		}
 	}
 	for i, to := range in.GetRoute() {
 		r.skipOtherFields(d, fmt.Sprintf("%s.route[%d]", path, i), to, "destination", "weight")
-		namespace, name, _ := parseServiceHost(to.GetDestination().GetHost(), d.Namespace)
+		namespace, name, _ := r.parseHost(d, to.GetDestination().GetHost())
 		weight := uint32(max(to.GetWeight(), 0))
 		if len(in.GetRoute()) == 1 {
 			weight = 1
@@ -159,7 +167,7 @@ func convertHeaderOperations(h *networkingv1.Headers_HeaderOperations) *HeaderMo
 }
 
 func convertHTTPMatch(in *networkingv1.HTTPMatchRequest) Match {
-	out := Match{IgnorePathCase: in.GetIgnoreUriCase(), Port: uint16(in.GetPort())}
+	out := Match{Name: in.GetName(), IgnorePathCase: in.GetIgnoreUriCase(), Port: uint16(in.GetPort())}
 	if u := in.GetUri(); u != nil {
 		kind, value := convertStringMatch(u)
 		if kind == "Prefix" {

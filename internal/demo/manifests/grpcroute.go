@@ -1,0 +1,64 @@
+package manifests
+
+import (
+	"cmp"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+)
+
+type grpcRouteSpec struct {
+	ParentRefs []parentRef `json:"parentRefs"`
+	Hostnames  []string    `json:"hostnames"`
+	Rules      []struct {
+		Name    string `json:"name"`
+		Matches []struct {
+			Method  grpcMethod   `json:"method"`
+			Headers []ValueMatch `json:"headers"`
+		} `json:"matches"`
+		Filters            []Filter         `json:"filters"`
+		BackendRefs        []backendRef     `json:"backendRefs"`
+		SessionPersistence manifest.RawJSON `json:"sessionPersistence"`
+	} `json:"rules"`
+
+	_ struct{} `others:"useDefaultGateways"`
+}
+
+type grpcMethod struct {
+	Type    string `json:"type"`
+	Service string `json:"service"`
+	Method  string `json:"method"`
+}
+
+// readGRPCRoute reads a GRPCRoute as the equivalent HTTPRoute. It cannot be
+// skipped, because calls that match none of its rules do not reach the Service.
+func (r *reader) readGRPCRoute(d *document) error {
+	var spec grpcRouteSpec
+	if err := d.DecodeSpec(&spec); err != nil {
+		return err
+	}
+	out := httpRouteSpec{ParentRefs: spec.ParentRefs, Hostnames: spec.Hostnames}
+	for _, in := range spec.Rules {
+		rule := routeRule{
+			Name: in.Name, Filters: in.Filters, BackendRefs: in.BackendRefs, SessionPersistence: in.SessionPersistence,
+		}
+		for _, m := range in.Matches {
+			rule.Matches = append(rule.Matches, Match{Path: m.Method.pathMatch(), Headers: m.Headers})
+		}
+		out.Rules = append(out.Rules, rule)
+	}
+	return r.addHTTPRoute(d, &out)
+}
+
+// pathMatch returns the match for the path /SERVICE/METHOD, or nil if m matches
+// every call.
+func (m grpcMethod) pathMatch() *PathMatch {
+	switch {
+	case m.Service == "" && m.Method == "":
+		return nil
+	case m.Type == "RegularExpression" || m.Service == "":
+		return &PathMatch{"RegularExpression", "/" + cmp.Or(m.Service, "[^/]+") + "/" + cmp.Or(m.Method, ".+")}
+	case m.Method == "":
+		return &PathMatch{"PathPrefix", "/" + m.Service}
+	}
+	return &PathMatch{"Exact", "/" + m.Service + "/" + m.Method}
+}

@@ -1,0 +1,127 @@
+package manifests
+
+import (
+	"bytes"
+	"fmt"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+)
+
+// accessControlText matches text that may belong to an object that decides
+// whether requests are allowed. It is used for files that cannot be parsed.
+var accessControlText = regexp.MustCompile(`(?i)(security|extensions)\.istio\.io|Authori[sz]ationPolicy|` +
+	`RequestAuthentication|WasmPlugin|TrafficExtension|EnvoyFilter|` + denyingRouteFields)
+
+// denyingRouteFields are the fields with which a route keeps requests from
+// reaching its backends.
+const denyingRouteFields = `\b(directResponse|abort|externalAuth|extensionRef)\b`
+
+var denyingRouteText = regexp.MustCompile(denyingRouteFields)
+
+// isPolicyOrExtension reports whether r is a policy or an extension, including
+// one with a misspelled kind or API group.
+func isPolicyOrExtension(r *manifest.Resource) bool {
+	return r.Kind != "PeerAuthentication" && accessControlText.MatchString(r.APIVersion+" "+r.Kind)
+}
+
+// controlsAccess reports whether dropping r could allow more requests.
+func controlsAccess(r *manifest.Resource) bool {
+	switch r.Kind {
+	case "VirtualService", "HTTPRoute", "GRPCRoute":
+		return denyingRouteText.Match(r.JSON())
+	case "IstioOperator", "ConfigMap":
+		return bytes.Contains(r.JSON(), []byte("pathNormalization"))
+	}
+	return isPolicyOrExtension(r)
+}
+
+var toolFileName = regexp.MustCompile(`^(?i)(chart|kustomization|(.*[-_.])?values([-_.].*)?)\.(ya?ml|json)$`)
+
+// isToolFile reports whether f configures Helm or Kustomize and is not a
+// manifest. The arguments resources and err are the result of parsing it.
+func isToolFile(f *File, resources []*manifest.Resource, err error) bool {
+	if !toolFileName.MatchString(filepath.Base(f.Name)) || slices.ContainsFunc(resources,
+		func(r *manifest.Resource) bool { return r.Kind != "" && r.Group() != "kustomize.config.k8s.io" }) {
+		return false
+	}
+	// A broken policy is an error regardless of the name of its file.
+	return err == nil || !policyKindLine.Match(f.Data)
+}
+
+var policyKindLine = regexp.MustCompile(
+	`(?m)^kind: *"?(AuthorizationPolicy|RequestAuthentication|WasmPlugin|TrafficExtension|EnvoyFilter)`)
+
+func objectKey(r *manifest.Resource) string { return r.Group() + " " + r.String() }
+
+// FaultySubdirectories returns the subdirectories with a file that loadErr
+// names, or with an object that has several different definitions. The error
+// may be nil.
+func FaultySubdirectories(files []File, loadErr error) map[string]bool {
+	faulty, message := map[string]bool{}, fmt.Sprint(loadErr)
+	versions, places := map[string]map[string]bool{}, map[string][]string{}
+	for _, f := range files {
+		faulty[f.Subdirectory] = faulty[f.Subdirectory] || strings.Contains(message, f.Name+":")
+		for _, r := range readValidResources([]File{f}) {
+			if key := objectKey(r); r.Name != "" {
+				if versions[key] == nil {
+					versions[key] = map[string]bool{}
+				}
+				versions[key][string(r.JSON())], places[key] = true, append(places[key], f.Subdirectory)
+			}
+		}
+	}
+	for key, subdirectories := range places {
+		for _, name := range subdirectories {
+			faulty[name] = faulty[name] || len(versions[key]) > 1
+		}
+	}
+	return faulty
+}
+
+// DropSubdirectories returns files without the subdirectories for which drop
+// returns true, and the names of those subdirectories. A subdirectory is always
+// kept if it may contain a policy or an extension that no top-level file
+// defines by name. It is an error if a kept subdirectory redefines a policy or
+// an extension.
+func DropSubdirectories(files []File, drop func(name string) bool) (kept []File, dropped []string, err error) {
+	inTop := map[string]bool{}
+	for _, r := range readValidResources(slices.DeleteFunc(slices.Clone(files),
+		func(f File) bool { return f.Subdirectory != "" })) {
+		inTop[objectKey(r)] = true
+	}
+	needed := map[string]bool{"": true}
+	for _, f := range files {
+		resources, err := manifest.ReadResources(manifest.Source{Name: f.Name, Data: f.Data})
+		if err != nil && !isToolFile(&f, resources, err) && accessControlText.Match(f.Data) ||
+			slices.ContainsFunc(resources, func(r *manifest.Resource) bool {
+				return controlsAccess(r) && !inTop[objectKey(r)]
+			}) {
+			needed[f.Subdirectory] = true
+		}
+	}
+	type definition struct {
+		*manifest.Resource
+		subdirectory string
+	}
+	definitions := map[string]definition{}
+	for _, f := range files {
+		if !needed[f.Subdirectory] && drop(f.Subdirectory) {
+			dropped = append(dropped, f.Subdirectory)
+			continue
+		}
+		kept = append(kept, f)
+		for _, r := range readValidResources([]File{f}) {
+			if old, ok := definitions[objectKey(r)]; ok && old.subdirectory != f.Subdirectory &&
+				(controlsAccess(r) || controlsAccess(old.Resource)) && !bytes.Equal(old.JSON(), r.JSON()) {
+				return nil, nil, fmt.Errorf("%s is defined more than once, at %s and at %s; remove one definition",
+					r, old.Place, r.Place)
+			}
+			definitions[objectKey(r)] = definition{r, f.Subdirectory}
+		}
+	}
+	return kept, slices.Compact(dropped), nil
+}
