@@ -28,8 +28,12 @@ func (f Filter) Check() error {
 	if f.Status == "" || f.Status == statusDenied || f.Status == statusFailed {
 		return nil
 	}
-	if n, err := strconv.Atoi(strings.TrimSuffix(strings.ToLower(f.Status), "xx")); err == nil &&
-		(n >= 1 && n <= 5 || n >= 100 && n <= 599) {
+	code := f.Status
+	if class, isClass := strings.CutSuffix(strings.ToLower(code), "xx"); isClass {
+		code = class + "00"
+	}
+	// Match compares text, so a sign or a leading zero would never match.
+	if n, err := strconv.Atoi(code); err == nil && len(code) == 3 && n >= 100 && n <= 599 {
 		return nil
 	}
 	return fmt.Errorf("invalid status %q: must be a status code such as 503, a class such as 5xx, denied or failed",
