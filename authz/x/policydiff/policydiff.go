@@ -174,6 +174,12 @@ func Compare(before, after Side, o Options) (*Report, error) {
 	for i := range found.Queries {
 		q := &found.Queries[i]
 		pair := [2]Decision{was.decide(q), is.decide(q)}
+		if was.err != nil {
+			return nil, fmt.Errorf("before: %w", was.err)
+		}
+		if is.err != nil {
+			return nil, fmt.Errorf("after: %w", is.err)
+		}
 		if pair[0].Result == pair[1].Result &&
 			(pair[0].Result != Delegated || pair[0].Source.Provider == pair[1].Source.Provider) {
 			continue
