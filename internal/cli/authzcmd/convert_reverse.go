@@ -126,13 +126,9 @@ func writeChainComments(w io.Writer, chains []*manifest.Chain) {
 		fmt.Fprintf(w, "#   %s\n", c)
 		for _, f := range c.Filters {
 			switch {
-			case f.HTTP != nil && f.HTTP.GetRules() != nil && len(f.HTTP.GetRules().GetPolicies()) == 0,
-				f.Network != nil && f.Network.GetRules() != nil && len(f.Network.GetRules().GetPolicies()) == 0:
-				if rules := append(rbacFilters(c),
-					decompile.Filter{}); rules[0].Rules.GetAction() == rbacv3.RBAC_ALLOW {
-					fmt.Fprintln(w, "#     denies all connections: an ALLOW policy applies, but none of its rules "+
-						"can match TCP")
-				}
+			case allowsNothing(f.HTTP.GetRules()), allowsNothing(f.Network.GetRules()):
+				fmt.Fprintln(w, "#     denies all connections: an ALLOW policy applies, but none of its rules "+
+					"can match TCP")
 			case strings.HasSuffix(f.Type, ".ext_authz.v3.ExtAuthz"):
 				fmt.Fprintln(w, "#     uses external authorization, configured in MeshConfig.extensionProviders")
 			case strings.HasSuffix(f.Type, ".jwt_authn.v3.JwtAuthentication"):
@@ -140,6 +136,11 @@ func writeChainComments(w io.Writer, chains []*manifest.Chain) {
 			}
 		}
 	}
+}
+
+// allowsNothing reports whether rules are ALLOW rules without any policy.
+func allowsNothing(rules *rbacv3.RBAC) bool {
+	return rules != nil && rules.GetAction() == rbacv3.RBAC_ALLOW && len(rules.GetPolicies()) == 0
 }
 
 // writeYAML writes the policy to w as YAML. If the rules cannot be expressed as
