@@ -234,6 +234,9 @@ func (m *Monitor) updateGCLimit(live int64) {
 // by over bytes. work is the total amount of in-flight work. The caller must
 // hold m.mu.
 func (m *Monitor) shedLocked(over, work int64) {
+	if work == 0 { // m.kinds may still be empty
+		return
+	}
 	// Shed only a fraction at a time, because freed memory shows up only in a
 	// later measurement.
 	n := min(over/m.kinds[0].bytesPerUnit+1, work/20, work-m.opts.Limit/guaranteedWorkBytes)
