@@ -1,0 +1,139 @@
+//go:build unix
+
+package kubectl
+
+import (
+	"context"
+	"errors"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
+
+// installFakeKubectl puts a shell script named kubectl first in PATH.
+func installFakeKubectl(t *testing.T, script string) {
+	t.Helper()
+	dir := t.TempDir()
+	testutil.NoError(t, os.WriteFile(filepath.Join(dir, "kubectl"), []byte("#!/bin/sh\n"+script+"\n"), 0o700))
+	t.Setenv("PATH", dir+string(os.PathListSeparator)+os.Getenv("PATH"))
+}
+
+func TestRunPassesArgumentsAndInput(t *testing.T) {
+	installFakeKubectl(t, `printf '[%s]' "$@"; cat; echo 'Warning: deprecated' >&2`)
+	out, err := Command{"kubectl", "--context", "my lab"}.Run(t.Context(), "input", "apply", "$HOME; *")
+	if want := "[--context][my lab][apply][$HOME; *]input"; err != nil || string(out) != want {
+		t.Errorf("Run = %q, %v; want %q", out, err, want)
+	}
+}
+
+// TestInvocationsDoNotShareArguments verifies that a Command with spare
+// capacity is safe for concurrent use.
+func TestInvocationsDoNotShareArguments(t *testing.T) {
+	c := slices.Grow(Command{"kubectl"}, 4)
+	first := c.withArgs([]string{"get"})
+	c.withArgs([]string{"delete"})
+	if first[1] != "get" {
+		t.Errorf("the first invocation became %q", first)
+	}
+}
+
+func TestGetDecodesJSON(t *testing.T) {
+	installFakeKubectl(t, `printf '{"items": ["%s"]}' "$*"`)
+	var list struct{ Items []string }
+	testutil.NoError(t, Default.Get(t.Context(), &list, "pods", "-A"))
+	if want := []string{"get -o json pods -A"}; !slices.Equal(list.Items, want) {
+		t.Errorf("items = %q, want %q", list.Items, want)
+	}
+}
+
+func TestRunErrors(t *testing.T) {
+	const command = "kubectl get 'a b': "
+	const forbidden = `User "u" cannot list resource "pods" in API group ""`
+	const escaped = `User \"u\" cannot create resource \"pods/portforward\"`
+	for name, c := range map[string]struct {
+		stderr, want string
+		forbidden    bool
+	}{
+		"message":    {"no such pod", command + "no such pod", false},
+		"no message": {"", command + "exit status 3", false},
+		"forbidden":  {forbidden, "missing permission to list pods: " + command + forbidden, true},
+		"escaped":    {escaped, "missing permission to create pods/portforward: " + command + escaped, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			installFakeKubectl(t, `printf '%s\n' '`+c.stderr+`' >&2; exit 3`)
+			_, err := Default.Run(t.Context(), "", "get", "a b")
+			if err == nil || err.Error() != c.want || IsForbidden(err) != c.forbidden {
+				t.Errorf("error = %v, forbidden = %v; want %s, %v", err, IsForbidden(err), c.want, c.forbidden)
+			}
+			if _, ok := errors.AsType[*exec.ExitError](err); ok {
+				t.Error("the error exposes kubectl's exit code")
+			}
+		})
+	}
+}
+
+func TestMissingKubectl(t *testing.T) {
+	t.Setenv("PATH", t.TempDir())
+	_, runErr := Default.Run(t.Context(), "", "version")
+	for _, err := range []error{runErr, Default.Stream(t.Context(), func(string) {}, "version")} {
+		if !errors.Is(err, exec.ErrNotFound) || !strings.Contains(err.Error(), "install kubectl") {
+			t.Errorf("error = %v, want advice to install kubectl", err)
+		}
+	}
+}
+
+// TestStreamDeliversLines verifies that Stream delivers a line that exceeds the
+// default limit of bufio.Scanner, and that a clean exit is an error.
+func TestStreamDeliversLines(t *testing.T) {
+	long := strings.Repeat("x", 70<<10)
+	installFakeKubectl(t, "echo first; echo "+long+"; printf last")
+	var lines []string
+	err := Default.Stream(t.Context(), func(line string) { lines = append(lines, line) }, "logs")
+	if !slices.Equal(lines, []string{"first", long, "last"}) {
+		t.Errorf("lines = %.10q, want first, the long line and last", lines)
+	}
+	if want := "kubectl logs exited"; err == nil || err.Error() != want {
+		t.Errorf("error = %v, want %s", err, want)
+	}
+}
+
+func TestCancelKillsStream(t *testing.T) {
+	installFakeKubectl(t, "echo started; exec sleep 60")
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	err := Default.Stream(ctx, func(string) { cancel() }, "logs")
+	if err == nil || !strings.Contains(err.Error(), "killed") {
+		t.Errorf("error = %v, want a killed process", err)
+	}
+}
+
+func TestForward(t *testing.T) {
+	installFakeKubectl(t, `[ "$*" = "port-forward -n shop --address 127.0.0.1 pod/a :15000" ] || exit 1
+echo "Some other output"
+echo "Forwarding from 127.0.0.1:40123 -> 15000"
+exec sleep 60`)
+	tunnel, err := Default.Forward(t.Context(), "shop", "pod/a", 15000)
+	testutil.NoError(t, err)
+	if want := "127.0.0.1:40123"; tunnel.Address != want {
+		t.Errorf("address = %q, want %q", tunnel.Address, want)
+	}
+	tunnel.Close()
+	select {
+	case <-tunnel.Done():
+	default:
+		t.Error("Close returned before kubectl exited")
+	}
+}
+
+func TestForwardReportsFailure(t *testing.T) {
+	installFakeKubectl(t, "echo 'pod is not running' >&2; exit 1")
+	_, err := Default.Forward(t.Context(), "shop", "pod/a", 15000)
+	if err == nil || !strings.HasSuffix(err.Error(), ": pod is not running") {
+		t.Errorf("error = %v, want kubectl's message", err)
+	}
+}
