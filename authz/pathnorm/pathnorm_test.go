@@ -2,6 +2,7 @@ package pathnorm
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 )
 
@@ -96,9 +97,14 @@ func TestOnlyUnreservedBytesAreDecoded(t *testing.T) {
 }
 
 // FuzzNormalizeTwice verifies that, in every mode, a successfully normalized
-// path starts with a slash.
+// path starts with a slash and does not change when it is normalized again.
+//
+// Paths that still contain "%" or ";" are exempt from the second check. As in
+// Envoy, a path is decoded only once, so "/%2e%2e;x" becomes "/..;x".
 func FuzzNormalizeTwice(f *testing.F) {
-	for _, s := range []string{"/a/../b", "/%2e/%2e", `\\..\`, "/a%00", "/..%2f", "/%%32%65"} {
+	for _, s := range []string{
+		"/a/../b", "/%2e/%2e", `\\..\`, "/a%00", "/..%2f", "/%%32%65", "/%2e%2e;x", "/a/%2e%2e///b/.", "/a/..%5cb?/../",
+	} {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, in string) {
@@ -106,6 +112,12 @@ func FuzzNormalizeTwice(f *testing.F) {
 			got, _, ok := Normalize(in, mode)
 			if ok && in != "" && in != "*" && got[0] != '/' && in[0] != '?' {
 				t.Errorf("%q became %q, which is no path", in, got)
+			}
+			if !ok || strings.ContainsAny(got, "%;") {
+				continue
+			}
+			if again, _, ok := Normalize(got, mode); !ok || again != got {
+				t.Errorf("%+v: %q became %q, and then %q (ok = %v)", mode, in, got, again, ok)
 			}
 		}
 	})

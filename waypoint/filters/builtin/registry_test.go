@@ -186,15 +186,9 @@ func TestIstiodChainsEnforcePolicy(t *testing.T) {
 }
 
 // TestNilConfigIsRejected verifies that no HTTP filter compiles from a nil
-// configuration. It also checks a list, currently empty, of access control
-// filters that must stay out of the registry until they are fully implemented.
+// configuration.
 func TestNilConfigIsRejected(t *testing.T) {
 	filters, _ := newTestRegistry()
-	for _, name := range []string{} {
-		if _, ok := filters.HTTP[name]; ok {
-			t.Errorf("%s is in the list", name)
-		}
-	}
 	for name, c := range filters.HTTP {
 		if f, err := c.New("n", nil); err == nil {
 			t.Errorf("%s compiles a configuration of another type to %T", name, f)

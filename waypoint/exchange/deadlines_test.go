@@ -1,0 +1,137 @@
+package exchange
+
+import (
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// A timer's function can run after Stop has been called. The tests in this
+// file reproduce each such order of events by not stopping the timer.
+
+// A resetCountingStream is an upstream stream that counts its resets.
+type resetCountingStream struct {
+	message.Stream
+	resets atomic.Int32
+}
+
+func (s *resetCountingStream) Reset(message.ResetCode) { s.resets.Add(1) }
+
+// advanceClock advances simulated time by d and waits for the timers that fire.
+func advanceClock(d time.Duration) {
+	time.Sleep(d)
+	synctest.Wait()
+}
+
+// TestPerTryTimeoutAfterAttemptEnds verifies that a late per-try timer does not
+// cancel the retry that follows its attempt.
+func TestPerTryTimeoutAfterAttemptEnds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d, up := &deadlines{}, &resetCountingStream{}
+		d.attachUpstream(up)
+		d.startTimer(time.Second, perTryTimeout)
+		d.detachUpstream()
+		if !d.Wait(2 * time.Second) {
+			t.Error("the timer interrupted the backoff before the retry")
+		}
+		if _, expired := d.attachUpstream(&resetCountingStream{}); expired != nil || up.resets.Load() != 0 {
+			t.Errorf("expired = %v with %d resets, want neither", expired, up.resets.Load())
+		}
+	})
+}
+
+// TestPerTryIdleTimerSparesNextAttempt verifies that the idle timer of one
+// attempt does not reset the stream of the next.
+func TestPerTryIdleTimerSparesNextAttempt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d, next := &deadlines{}, &resetCountingStream{}
+		d.markRequestComplete(1)
+		d.attachUpstream(&resetCountingStream{})
+		d.startIdleTimer(time.Second, perTryIdleTimeout)
+		d.detachUpstream()
+		d.attachUpstream(next)
+		advanceClock(time.Minute)
+		if expired := d.expiredReason(); expired != nil || next.resets.Load() != 0 {
+			t.Errorf("expired = %v with %d resets, want neither", expired, next.resets.Load())
+		}
+	})
+}
+
+// TestTimeoutsThatSurviveTheAttempt verifies that the end of an attempt clears
+// a per-try timeout but not the route timeout, even if both have expired.
+func TestTimeoutsThatSurviveTheAttempt(t *testing.T) {
+	for name, c := range map[string]struct {
+		order []*endReason
+		want  *endReason
+	}{
+		"per-try":             {[]*endReason{perTryTimeout}, nil},
+		"route":               {[]*endReason{routeTimeout}, routeTimeout},
+		"route, then per-try": {[]*endReason{routeTimeout, perTryTimeout}, routeTimeout},
+		"per-try, then route": {[]*endReason{perTryTimeout, routeTimeout}, routeTimeout},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				d := &deadlines{}
+				d.attachUpstream(&resetCountingStream{})
+				for _, reason := range c.order {
+					d.startTimer(time.Second, reason)
+					advanceClock(time.Second)
+				}
+				d.detachUpstream()
+				if _, got := d.attachUpstream(&resetCountingStream{}); got != c.want {
+					t.Errorf("the next attempt sees %v, want %v", got, c.want)
+				}
+			})
+		})
+	}
+}
+
+// TestAbortedStreamIsResetBeforeReuse verifies that an attempt resets its own
+// stream if it ends while another goroutine is about to reset it. Otherwise the
+// connection would return to the pool, and the reset would hit another request.
+func TestAbortedStreamIsResetBeforeReuse(t *testing.T) {
+	for name, c := range map[string]struct {
+		abort      func(*deadlines)
+		wantResets int32
+	}{
+		"not aborted":     {func(*deadlines) {}, 0},
+		"per-try timeout": {func(d *deadlines) { d.startTimer(time.Second, perTryTimeout) }, 1},
+		"route timeout":   {func(d *deadlines) { d.startTimer(time.Second, routeTimeout) }, 1},
+		"client reset":    {func(d *deadlines) { go d.onDownstreamReset(&message.ResetError{}) }, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				d, up := &deadlines{}, &resetCountingStream{}
+				d.attachUpstream(up)
+				// The callback stalls the aborting goroutine just before it
+				// resets the stream.
+				resume := make(chan struct{})
+				defer close(resume)
+				d.OnAbort(func() { <-resume })
+				c.abort(d)
+				advanceClock(time.Second)
+				d.detachUpstream()
+				if got := up.resets.Load(); got != c.wantResets {
+					t.Errorf("%d resets when the attempt ended, want %d", got, c.wantResets)
+				}
+			})
+		})
+	}
+}
+
+// TestRouteTimeoutDoesNotStartAfterResponse verifies that a request body that
+// completes after the response does not start the route timeout.
+func TestRouteTimeoutDoesNotStartAfterResponse(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := &deadlines{routeLimit: time.Second}
+		d.stopRouteTimeout()
+		d.markRequestComplete(1)
+		advanceClock(time.Minute)
+		if expired := d.expiredReason(); expired != nil {
+			t.Errorf("expired = %v, want nil", expired)
+		}
+	})
+}

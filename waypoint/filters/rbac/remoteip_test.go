@@ -1,0 +1,57 @@
+package rbac_test
+
+import (
+	"fmt"
+	"net/netip"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
+)
+
+// TestForwardedAddress verifies which address each kind of IP principal
+// matches. Only a trusted x-forwarded-for can satisfy an ALLOW policy, and no
+// x-forwarded-for lets a client escape a DENY policy.
+func TestForwardedAddress(t *testing.T) {
+	const peer, forwarded = "10.0.0.1", "192.0.2.7"
+	// Each function leaves the request as package exchange does.
+	headers := map[string]func(*filter.Exchange){
+		"ignored": func(*filter.Exchange) {},
+		"trusted": func(x *filter.Exchange) {
+			x.Record.DownstreamDirectRemote = x.Conn.Remote
+			x.Record.DownstreamRemote = netip.AddrPortFrom(netip.MustParseAddr(forwarded), 0)
+		},
+		"untrusted": func(x *filter.Exchange) { x.Claimed = netip.MustParseAddr(forwarded) },
+	}
+	for _, c := range []struct {
+		header, principal, address string
+		matchesAllow, matchesDeny  bool
+	}{
+		{"ignored", "remote_ip", peer, true, true},
+		{"ignored", "remote_ip", forwarded, false, false},
+		{"trusted", "remote_ip", peer, false, true},
+		{"trusted", "remote_ip", forwarded, true, true},
+		{"trusted", "remote_ip", "203.0.113.9", false, false},
+		{"trusted", "direct_remote_ip", peer, true, true},
+		{"trusted", "direct_remote_ip", forwarded, false, false},
+		{"trusted", "source_ip", peer, true, true},
+		{"trusted", "source_ip", forwarded, false, false},
+		{"untrusted", "remote_ip", peer, true, true},
+		{"untrusted", "remote_ip", forwarded, false, true},
+		{"untrusted", "direct_remote_ip", peer, true, true},
+		{"untrusted", "direct_remote_ip", forwarded, false, false},
+	} {
+		principal := fmt.Sprintf(`{%q:{"address_prefix":%q,"prefix_len":32}}`, c.principal, c.address)
+		for action, want := range map[string]bool{"ALLOW": c.matchesAllow, "DENY": !c.matchesDeny} {
+			f := buildHTTPFilter(t, metrics.NewStats(),
+				`{"rules":`+singlePolicyJSON(action, "p", matchAnyJSON, principal)+`}`)
+			x := filtertest.New("GET", "/", "x-forwarded-for: "+forwarded)
+			headers[c.header](x)
+			if got := f.Request(x) == filter.Continue; got != want {
+				t.Errorf("%s header, %s %s %s: allowed = %v, want %v", c.header, action, c.principal, c.address,
+					got, want)
+			}
+		}
+	}
+}

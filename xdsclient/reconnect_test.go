@@ -1,0 +1,117 @@
+package xdsclient
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
+
+// A scriptedAttempt describes one connection attempt and the wait after it.
+type scriptedAttempt struct {
+	// code rejects the stream. With OK, the server sends one response and then
+	// closes the stream.
+	code  codes.Code
+	lasts time.Duration
+	// limit is the longest wait that may follow. The shortest is half of it.
+	limit time.Duration
+}
+
+// TestReconnectBackoff verifies how long Run waits after each attempt, with the
+// default Backoff.
+func TestReconnectBackoff(t *testing.T) {
+	const s, ok, down, denied = time.Second, codes.OK, codes.Unavailable, codes.Unauthenticated
+	for name, attempts := range map[string][]scriptedAttempt{
+		"rejected streams back off up to Max": {
+			{denied, 0, s / 2}, {denied, 0, s}, {denied, 0, 2 * s}, {denied, 0, 4 * s}, {denied, 0, 8 * s},
+			{denied, 0, 16 * s}, {denied, 0, 30 * s}, {denied, 0, 30 * s},
+		},
+		"Waiting applies only until the first response": {
+			{down, 0, s / 2}, {down, 0, s}, {down, 0, 2 * s}, {down, 0, 2 * s}, {down, 0, 2 * s},
+			{ok, 0, 16 * s}, {down, 0, 30 * s},
+		},
+		"only a long stream resets the count": {
+			{ok, 0, s / 2}, {ok, 0, s}, {ok, 0, 2 * s}, {ok, 29 * s, 4 * s}, {ok, 30 * s, s / 2}, {down, 0, s},
+		},
+		"a long attempt without a response does not reset the count": {
+			{denied, 0, s / 2}, {denied, 0, s}, {denied, time.Minute, 2 * s},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			target := serveAttempts(t, attempts)
+			synctest.Test(t, func(t *testing.T) {
+				for i, wait := range measureWaits(t, target, attempts) {
+					if limit := attempts[i].limit; wait < limit/2 || wait > limit {
+						t.Errorf("waited %v after attempt %d, want between %v and %v", wait, i, limit/2, limit)
+					}
+				}
+			})
+		})
+	}
+}
+
+// serveAttempts starts a plaintext ADS server that handles its streams as
+// attempts specify, and returns its address. The server must run outside the
+// synctest bubble, where a goroutine blocked in Accept would stop the clock.
+func serveAttempts(t *testing.T, attempts []scriptedAttempt) string {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	testutil.NoError(t, err)
+	var streams atomic.Int32
+	server := grpc.NewServer()
+	discoveryv3.RegisterAggregatedDiscoveryServiceServer(server, &scriptedServer{script: func(s deltaStream) error {
+		if code := attempts[int(streams.Add(1)-1)%len(attempts)].code; code != codes.OK {
+			return status.Error(code, "rejected by the script")
+		}
+		return s.Send(&discoveryv3.DeltaDiscoveryResponse{TypeUrl: TypeListener, Nonce: "1"})
+	}})
+	go func() { _ = server.Serve(l) }() // the result after Stop is irrelevant
+	t.Cleanup(server.Stop)
+	return l.Addr().String()
+}
+
+// measureWaits runs a client against target and returns its wait after each of
+// attempts. Simulated time stands still while the client's socket is open, so
+// the time between the ends of two attempts is exactly the wait.
+func measureWaits(t *testing.T, target string, attempts []scriptedAttempt) (waits []time.Duration) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	var c *Client
+	var ended int
+	var lastEnd time.Time
+	changed := func() {
+		if s := c.Status(); s.Cancelled+s.Broken == uint64(ended) {
+			return // the stream is still open
+		}
+		if ended > 0 {
+			waits = append(waits, time.Since(lastEnd))
+		}
+		if ended == len(attempts) {
+			cancel()
+			return
+		}
+		// Run counts the time in this callback as part of the attempt.
+		time.Sleep(attempts[ended].lasts)
+		ended, lastEnd = ended+1, time.Now()
+	}
+	c, err := New(Config{
+		Target: target, Plaintext: true, Node: &corev3.Node{Id: "waypoint"}, Wildcard: []string{TypeListener},
+		Logger: slog.New(slog.DiscardHandler), Changed: changed,
+	}, &recordingHandler{})
+	testutil.NoError(t, err)
+	if err := c.Run(ctx); !errors.Is(err, context.Canceled) || len(waits) != len(attempts) {
+		t.Fatalf("Run returned %v after %d waits, want context.Canceled after %d", err, len(waits), len(attempts))
+	}
+	return waits
+}
