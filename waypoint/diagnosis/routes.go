@@ -2,6 +2,7 @@ package diagnosis
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
@@ -33,13 +34,18 @@ func configPath(m *corev3.Metadata) string {
 
 // routeSourceOf returns the Kubernetes object from which r was generated.
 // istiod converts Gateway API routes to synthetic VirtualServices, and only the
-// route's name, namespace.name.index, identifies the original HTTPRoute.
+// route's name, namespace.name.index, identifies the original HTTPRoute. If the
+// user named the rule, that name replaces it, and the HTTPRoute is unknown.
 func routeSourceOf(r *route.Route) failures.Object {
 	o, ok := sourceObjectOf(r.Metadata)
 	if !ok || !strings.Contains(o.Name, "~") { // "~" appears only in synthetic names
 		return o
 	}
-	namespace, name, _ := strings.Cut(r.Name[:max(strings.LastIndexByte(r.Name, '.'), 0)], ".")
+	dot := strings.LastIndexByte(r.Name, '.')
+	namespace, name, ok := strings.Cut(r.Name[:max(dot, 0)], ".")
+	if _, err := strconv.Atoi(r.Name[dot+1:]); !ok || err != nil {
+		return failures.Object{Kind: "the HTTPRoute with the rule", Name: failures.Clean(r.Name)}
+	}
 	return failures.Object{Kind: "HTTPRoute", Name: name, Namespace: namespace}
 }
 

@@ -99,3 +99,16 @@ func BenchmarkNoRoute(b *testing.B) {
 		c.Failure()
 	}
 }
+
+func TestNamedHTTPRouteRuleIsIdentified(t *testing.T) {
+	for _, name := range []string{"canary", "api.v2", "shop.api.reads"} {
+		routes := compileRoutes(t, routeJSON("shop~80~cart.shop.svc.cluster.local", name, `{"prefix":"/cart"}`))
+		c := Case{
+			Cause: failures.NoRoute, Record: &telemetry.Record{}, Routes: routes,
+			Request: &message.Head{Method: "GET", Path: "/"},
+		}
+		if got, want := c.Failure().Rule.String(), "the HTTPRoute with the rule "+name; got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
