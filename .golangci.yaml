@@ -42,6 +42,7 @@ linters:
       tab-width: 4
     misspell:
       locale: US
+      ignore-rules: [dialogue, dialogues, cancelled] # the last is in public names and in gRPC
       mode: restricted # comments only; identifiers and strings follow protocol and xDS spelling
     revive:
       rules: # only the rules that require documentation for exported names
@@ -75,6 +76,7 @@ linters:
           list-mode: lax
           allow:
             - github.com/gowaypoint/gowaypoint/xdsclient
+            - github.com/gowaypoint/gowaypoint/internal/testutil
           deny:
             - pkg: github.com/gowaypoint/gowaypoint
               desc: xdsclient must not import the proxy, policy or telemetry packages
@@ -158,12 +160,18 @@ linters:
         path: '_test\.go$'
         text: 'mapKey: suspicious whitespace'
         # Tables of trimmed items.
+      - linters: [staticcheck]
+        text: ST1005
+        source: '"(Gateway|Pod|Service|Namespace) '
+        # Kubernetes kinds are proper nouns.
       - linters: [lll]
         source: '["`]|//nolint|: [{\[]|kubectl get |ExtensionProvider_'
         # String literals, the YAML and commands inside them, and Istio's type names cannot be wrapped.
       - linters: [lll]
         path: '(example_test|lua/.*_test|bench/load/wrk)\.go$'
         # Expected output and Lua scripts.
+issues:
+  max-same-issues: 0 # report all of them, so that one run is enough
 formatters:
   enable:
     - gofmt

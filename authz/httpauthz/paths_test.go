@@ -186,8 +186,7 @@ func TestUnsafeUpgradesAreStripped(t *testing.T) {
 		offered = r.Header.Get("Upgrade")
 		_, _ = io.WriteString(w, r.Proto)
 	})
-	takesH2C := h2c.NewHandler(app,
-		&http2.Server{}) //nolint:staticcheck // deprecated, but servers still use it
+	takesH2C := h2c.NewHandler(app, &http2.Server{}) //nolint:staticcheck // deprecated, but servers still use it
 	s := httptest.NewServer(httpauthz.Options{Log: slog.New(slog.DiscardHandler)}.Middleware(takesH2C,
 		loadPolicies(t, `DENY: {to: [{operation: {paths: [/admin]}}]}`)))
 	defer s.Close()

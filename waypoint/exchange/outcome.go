@@ -294,7 +294,7 @@ func (e *exchange) waitForRetry(f *attemptFailure) bool {
 	s := &e.retry
 	switch {
 	case f.endReason == retriableResponse: // decided when the response arrived
-	case e.hasClientAborted() || e.phase >= phaseSendingResponse || !e.body.canReplay():
+	case e.hasClientAborted() || e.phase != phaseAwaitingResponse || !e.body.canReplay():
 		return false
 	case (f.notSent || f.staleConn && isIdempotent(e.req.Method) && !s.requestExcluded) && !s.resent:
 		s.resent = true

@@ -53,7 +53,7 @@ func (c *TLSConn) Write(p []byte) (int, error) {
 	return int(n), err
 }
 
-// Bulk implements [h2.BulkTransport].
+// SupportsBulk implements [h2.BulkTransport].
 func (c *TLSConn) SupportsBulk() bool { return c.batcher != nil }
 
 // RoundTrip implements [h2.RTTReporter].

@@ -17,7 +17,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -38,8 +37,6 @@ type testCA struct {
 	key  *ecdsa.PrivateKey
 	pem  []byte
 }
-
-var serialCounter atomic.Int64
 
 func newTestCA(t testing.TB, name string, parent *testCA) *testCA {
 	t.Helper()

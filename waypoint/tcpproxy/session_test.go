@@ -127,7 +127,7 @@ func TestSessionEndAndLog(t *testing.T) {
 	toServer := []compiled.WeightedCluster{{Name: "c"}}
 	for _, tt := range []struct {
 		name    string
-		chain   compiled.Chain
+		chain   *compiled.Chain
 		denies  bool
 		client  func(*testing.T, *pipeConn, *echoEnv, *Session) // if nil, the client only waits
 		details string
@@ -136,7 +136,7 @@ func TestSessionEndAndLog(t *testing.T) {
 		bytes   uint64
 		reports int // at the start, every 25 s and at the end
 	}{
-		{name: "the client ends, and hears the rest", chain: compiled.Chain{
+		{name: "the client ends, and hears the rest", chain: &compiled.Chain{
 			TCP: &compiled.TCPProxy{Clusters: toServer, IdleTimeout: time.Hour, MaxDuration: time.Hour},
 		}, bytes: 4, reports: 2,
 			client: func(t *testing.T, c *pipeConn, _ *echoEnv, _ *Session) {
@@ -149,11 +149,11 @@ func TestSessionEndAndLog(t *testing.T) {
 				}
 			}},
 		{
-			name: "idle", chain: compiled.Chain{TCP: &compiled.TCPProxy{Clusters: toServer, IdleTimeout: time.Minute}},
+			name: "idle", chain: &compiled.Chain{TCP: &compiled.TCPProxy{Clusters: toServer, IdleTimeout: time.Minute}},
 			details: "tcp_session_idle_timeout", lasts: time.Minute, reports: 4,
 		},
 		{
-			name: "idle after a word", chain: compiled.Chain{
+			name: "idle after a word", chain: &compiled.Chain{
 				TCP: &compiled.TCPProxy{Clusters: toServer, IdleTimeout: time.Minute},
 			}, details: "tcp_session_idle_timeout", lasts: 90 * time.Second, bytes: 4, reports: 5,
 			client: func(t *testing.T, c *pipeConn, _ *echoEnv, _ *Session) {
@@ -162,37 +162,37 @@ func TestSessionEndAndLog(t *testing.T) {
 			},
 		},
 		{
-			name: "too long", chain: compiled.Chain{
+			name: "too long", chain: &compiled.Chain{
 				TCP: &compiled.TCPProxy{Clusters: toServer, MaxDuration: time.Minute},
 			}, details: "max_connection_duration", flag: telemetry.FlagDurationTimeout, lasts: time.Minute, bytes: 4,
 			reports: 4, client: func(t *testing.T, c *pipeConn, _ *echoEnv, _ *Session) { checkEcho(t, c) },
 		},
 		{
-			name: "policy denies it", chain: compiled.Chain{TCP: &compiled.TCPProxy{Clusters: toServer}}, denies: true,
+			name: "policy denies it", chain: &compiled.Chain{TCP: &compiled.TCPProxy{Clusters: toServer}}, denies: true,
 			details: "denied by policy", reports: 1,
 		},
 		{
-			name: "no such cluster", chain: compiled.Chain{
+			name: "no such cluster", chain: &compiled.Chain{
 				TCP: &compiled.TCPProxy{Clusters: []compiled.WeightedCluster{{Name: "gone"}}},
 			}, flag: telemetry.FlagNoClusterFound, reports: 1,
 		},
 		{
-			name: "no endpoint", chain: compiled.Chain{
+			name: "no endpoint", chain: &compiled.Chain{
 				TCP: &compiled.TCPProxy{Clusters: []compiled.WeightedCluster{{Name: "empty"}}},
 			}, flag: telemetry.FlagNoHealthyUpstream, reports: 1,
 		},
 		{
-			name: "nobody listens", chain: compiled.Chain{
+			name: "nobody listens", chain: &compiled.Chain{
 				TCP: &compiled.TCPProxy{Clusters: []compiled.WeightedCluster{{Name: "closed"}}},
 			}, flag: telemetry.FlagUpstreamConnectionFailure, reports: 1,
 		},
 		{
-			name: "too many connections", chain: compiled.Chain{
+			name: "too many connections", chain: &compiled.Chain{
 				TCP: &compiled.TCPProxy{Clusters: []compiled.WeightedCluster{{Name: "full"}}},
 			}, flag: telemetry.FlagUpstreamOverflow, reports: 1,
 		},
 		{
-			name: "a refused chain", chain: compiled.Chain{
+			name: "a refused chain", chain: &compiled.Chain{
 				TCP: &compiled.TCPProxy{Clusters: toServer}, ConfigErr: io.ErrUnexpectedEOF,
 			}, details: "config_refused", flag: telemetry.FlagNoFilterConfigFound, reports: 1,
 		},
@@ -207,7 +207,7 @@ func TestSessionEndAndLog(t *testing.T) {
 				tt.chain.NetworkFilters, tt.chain.TCP.AccessLogs = []filter.Network{w}, []filter.AccessLog{w}
 				local, client := newPipePair()
 				s := env.NewSession(hbone.FromNetConn(local), &filter.Conn{},
-					chainFunc(func() *compiled.Chain { return &tt.chain }))
+					chainFunc(func() *compiled.Chain { return tt.chain }))
 				done := make(chan struct{})
 				go func() {
 					defer close(done)

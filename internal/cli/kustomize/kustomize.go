@@ -46,8 +46,10 @@ func checkLocal(dir string, seen map[string]bool) error {
 		}
 	}
 	for _, list := range [][]string{
-		k.Resources, k.Bases, k.Components, k.Generators, k.Transformers, k.Validators, k.Configurations, k.Crds,
-	} { //nolint:staticcheck // Bases is deprecated but still in use
+		k.Resources,
+		k.Bases, //nolint:staticcheck // deprecated but still in use
+		k.Components, k.Generators, k.Transformers, k.Validators, k.Configurations, k.Crds,
+	} {
 		for _, name := range list {
 			path := filepath.Join(dir, name)
 			info, err := os.Stat(path)

@@ -55,8 +55,8 @@ func parseFieldPath(d protoreflect.MessageDescriptor, names string) (path fieldP
 		}
 		f := fieldByName(d, name)
 		if f == nil {
-			return nil, fmt.Errorf("Could not find field %q in the type %q.", name,
-				d.FullName()) //nolint:staticcheck // Envoy's wording, sent to the client
+			//nolint:staticcheck // Envoy's wording, sent to the client
+			return nil, fmt.Errorf("Could not find field %q in the type %q.", name, d.FullName())
 		}
 		path = append(path, f)
 	}
