@@ -242,8 +242,9 @@ func TestWebSockets(t *testing.T) {
 	var wg sync.WaitGroup
 	for i := range 50 {
 		wg.Go(func() {
+			//nolint:bodyclose // the WebSocket owns the response body
 			c, _, err := p.DialWebSocket(t.Context(), "10.96.0.10:80", "echo",
-				"/chat") //nolint:bodyclose // the WebSocket owns the response body
+				"/chat")
 			if err != nil {
 				t.Error(err)
 				return

@@ -83,8 +83,9 @@ func partialRequestScenario(prefix, rest, invalid string) scenario {
 func awaitResponse(c net.Conn, timeout time.Duration) outcome {
 	began, got := time.Now(), make(chan string, 1)
 	go func() {
+		//nolint:bodyclose // classifyResponse closes the body
 		got <- classifyResponse(http.ReadResponse(bufio.NewReader(c), nil))
-	}() //nolint:bodyclose // classifyResponse closes the body
+	}()
 	select {
 	case result := <-got:
 		return outcome{result, time.Since(began)}

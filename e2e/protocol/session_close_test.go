@@ -103,8 +103,8 @@ func runEchoSession(s *hbonepeer.Stream, upgradeRequest string, size int) (late 
 		if _, err := io.WriteString(s, upgradeRequest); err != nil {
 			return 0, err
 		}
-		if a, err := http.ReadResponse(r, nil); err != nil ||
-			a.StatusCode != http.StatusSwitchingProtocols { //nolint:bodyclose // the response has no body
+		//nolint:bodyclose // the response has no body
+		if a, err := http.ReadResponse(r, nil); err != nil || a.StatusCode != http.StatusSwitchingProtocols {
 			return 0, fmt.Errorf("no upgrade: %v, %w", a, err)
 		}
 	}

@@ -16,8 +16,8 @@ func (c *Conn) BusyStreams() (streams, stalled int) {
 
 // ShedStream resets one busy stream with ENHANCE_YOUR_CALM and reports whether
 // there was one. It chooses the oldest stream that has been stalled since the
-// last call to [Conn.BusyStreams]. If none is stalled, it chooses the newest
-// stream, which has waited for the shortest time.
+// last call to [Conn.BusyStreams] or ShedStream. If none is stalled, it chooses
+// the newest stream, which has waited for the shortest time.
 func (c *Conn) ShedStream() bool {
 	var victim *Stream
 	victimStalled := false
